@@ -1,4 +1,4 @@
-/** What addresses mean: which of them no other machine can use, and which two are the same place. */
+/** Tests address parsing, detection of addresses that other machines cannot use, and address equivalence. */
 import * as assert from 'uvu/assert';
 import {
   formatAddress,
@@ -60,7 +60,7 @@ test('a wildcard gets the host by which somebody came, and every other address s
   assert.is(resolveWildcard('[::]:7400', '::ffff:10.0.0.7'), '10.0.0.7:7400');
   assert.is(resolveWildcard('[::]:7400', 'fd00::7'), '[fd00::7]:7400');
   assert.is(resolveWildcard('node-1:7400', '10.0.0.7'), 'node-1:7400');
-  // What is local to a link means something else on the next machine.
+  // A link-local address is not valid on another machine.
   assert.is(resolveWildcard('[::]:7400', 'fe80::7%eth0'), '[::]:7400');
   assert.is(resolveWildcard('0.0.0.0:7400', undefined), '0.0.0.0:7400');
 });
@@ -84,7 +84,7 @@ test('what is given to find nodes by is a list of addresses, or refused with how
     [[7400], /the endpoint 7400 is not/],
   ];
   for (const [given, message] of wrong) {
-    // As a program in JavaScript calls it.
+    // The cast mimics an untyped JavaScript caller.
     const refused = await failureOf(connect({ endpoints: given as string[] }));
     assert.is(refused.code, 'INVALID_ARGUMENT');
     assert.match(refused.message, message);

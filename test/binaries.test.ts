@@ -1,4 +1,7 @@
-/** Tests that need a server of others find it, get it installed where that is allowed, or skip with a line that says how to get it. */
+/**
+ * Tests how third-party binaries are found and installed, and the install hint printed when a test is
+ * skipped.
+ */
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -48,7 +51,7 @@ test('a test file says what it needs in a comment of its own', () => {
   assert.throws(() => neededBy('// needs: mongod'), /mongod/);
 });
 
-/** An apt that brings what it is asked for, and writes down what it was asked. */
+/** A fake installer that records its calls and simulates installing the packages. */
 function fakeInstaller(options: { allowed: boolean; works: boolean }): {
   installer: Installer;
   calls: string[];

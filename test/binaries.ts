@@ -1,16 +1,16 @@
 /**
- * Servers of others that some tests compare against: where they are, and how they come onto a machine.
+ * Finds and installs the third-party servers that some tests compare against.
  *
- * A test file that needs one says so in a comment of its own, `// needs: etcd, etcdctl`; the runner installs what the files of a full run ask for
- * (installMissing) and nothing else. A test then calls `requireBinaries` and skips itself where one is missing. Installing never leaves a server of the distribution
- * running: a policy file forbids package scripts to start services while apt works.
+ * A test file declares them in a comment such as `// needs: etcd, etcdctl`. In a full run, the runner
+ * installs exactly the declared binaries (`installMissing`). The test calls `requireBinaries` and skips
+ * itself if one is missing. A policy file stops package scripts from starting services during installation.
  */
 import { spawnSync } from 'node:child_process';
 import { accessSync, chmodSync, constants, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { delimiter, join } from 'node:path';
 
-/** Binary -> the Debian package that brings it. */
+/** Maps each binary to the Debian package that provides it. */
 const PACKAGES = {
   etcd: 'etcd-server',
   etcdctl: 'etcd-client',
@@ -25,14 +25,16 @@ const PACKAGES = {
   jsonnet: 'jsonnet',
 } as const;
 
-/** Binary -> the package of conda-forge that brings it, where Debian has none: installed by micromamba, into a folder of its own. */
+/**
+ * Maps binaries that Debian lacks to conda-forge packages. micromamba installs each into its own directory.
+ */
 const CONDA_PACKAGES = {
   helm: 'kubernetes-helm',
   kubectl: 'kubernetes-client',
   weed: 'seaweedfs',
 } as const;
 
-/** Libraries are found by a file of theirs. */
+/** Maps each library to a file whose presence shows that it is installed. */
 const LIBRARIES: Readonly<Record<string, string>> = {
   'python3-etcd3': '/usr/lib/python3/dist-packages/etcd3/__init__.py',
   'python3-etcd3gw': '/usr/lib/python3/dist-packages/etcd3gw/__init__.py',
@@ -44,7 +46,7 @@ export type BinaryName = DebianName | CondaName;
 
 const CONDA_FOLDER = join(homedir(), '.cache', 'kvorum-tests', 'programs');
 
-/** Debian puts servers where a plain user's PATH does not look. */
+/** Extra search directories. Debian installs servers outside a regular user's PATH. */
 const MORE_PLACES = [
   '/usr/local/sbin',
   '/usr/sbin',
@@ -79,13 +81,13 @@ export function findBinary(
       accessSync(path, constants.X_OK);
       return path;
     } catch {
-      // Not here: the next place may have it.
+      // Missing or not executable: try the next directory.
     }
   }
   return undefined;
 }
 
-/** What to tell a reader whose machine lacks some binaries. */
+/** Returns the `skipped:` message with install commands for the missing binaries. */
 export function skippedLine(missing: readonly BinaryName[]): string {
   const packages = [...new Set(missing.filter(isDebianName).map((name) => PACKAGES[name]))];
   const fromConda = [...new Set(missing.filter(isCondaName).map((name) => CONDA_PACKAGES[name]))];
@@ -97,7 +99,8 @@ export function skippedLine(missing: readonly BinaryName[]): string {
 }
 
 /**
- * The paths of all the named programs; undefined when one is missing, after a `skipped: ...` line that says how to get it (the runner shows such lines).
+ * Returns the paths of the named programs. If any is missing, prints a `skipped: ...` line with install
+ * commands, which the runner shows, and returns undefined.
  */
 export function requireBinaries<Name extends BinaryName>(
   names: readonly Name[],
@@ -117,7 +120,10 @@ export function requireBinaries<Name extends BinaryName>(
   return found as Record<Name, string>;
 }
 
-/** The binaries that a test source asks for in its `// needs:` comments. @throws Error for a name that nobody knows how to install. */
+/**
+ * Returns the binaries listed in the `// needs:` comments of a test source.
+ * @throws Error if a name has no known package.
+ */
 export function neededBy(source: string): BinaryName[] {
   const names: BinaryName[] = [];
   for (const match of source.matchAll(/^(?:\/\/| \*) needs: (.+)$/gm)) {
@@ -132,14 +138,14 @@ export function neededBy(source: string): BinaryName[] {
   return [...new Set(names)];
 }
 
-/** What installing touches; replaced in tests. */
+/** The system operations that installation uses. Tests substitute a fake. */
 export interface Installer {
-  /** True where apt may be used: root on a Debian. */
+  /** True if apt can be used, which requires root on Debian. */
   readonly allowed: boolean;
   find(name: string): string | undefined;
-  /** Runs apt-get with no questions asked; true when it succeeded. */
+  /** Runs apt-get non-interactively. Returns true on success. */
   apt(args: readonly string[]): boolean;
-  /** Installs a package of conda-forge; false where it failed, or there is no micromamba. */
+  /** Installs a conda-forge package. Returns false on failure or if micromamba is missing. */
   conda(packageName: string): boolean;
 }
 
@@ -174,7 +180,10 @@ function systemInstaller(): Installer {
   };
 }
 
-/** Debian's package scripts ask this file before they start a service; 101 means no. One that is there already stays as it is. */
+/**
+ * Runs `work` with a policy-rc.d file that exits with 101, which stops Debian package scripts from starting
+ * services. An existing policy file is left unchanged.
+ */
 function withoutServices<T>(work: () => T): T {
   if (existsSync(POLICY_FILE)) return work();
   writeFileSync(
@@ -189,7 +198,7 @@ function withoutServices<T>(work: () => T): T {
   }
 }
 
-/** Installs those of the named binaries that are missing, where that is allowed; gives the ones that are missing afterwards. */
+/** Installs the missing binaries if permitted. Returns those that are still missing. */
 export function installMissing(
   names: readonly BinaryName[],
   installer: Installer = systemInstaller(),

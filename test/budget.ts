@@ -1,24 +1,25 @@
 /**
- * How much the open-ended tests do: those that crash, damage, load or compare a store at random go on until their time or their number is used up, over plans that a seed decides.
+ * Time and iteration budgets for the seeded random tests that crash, corrupt, load or compare a store.
  *
- * By default each gets a third of it and fixed seeds, so that two runs of the same code do the same. `node build/test/run.js --full` gives all of it; KVORUM_SEED=N draws
- * other plans; the variable that a test names itself sets its time alone.
+ * By default, each test gets a third of its budget and fixed seeds, so runs are reproducible. `node
+ * build/test/run.js --full` grants the full budget. KVORUM_SEED=N selects other seeds. A per-test environment
+ * variable overrides that test's duration.
  */
 const SHARE = 3;
 
-/** Milliseconds for a test that may use `fullMs`. `variable`: the environment's say on this test alone. */
+/** Returns this run's share of `fullMs`, unless the environment variable named by `variable` overrides it. */
 export function timeBudgetMs(fullMs: number, variable: string): number {
   const given = process.env[variable];
   if (given !== undefined) return wholeNumber(variable, given);
   return shareOf(fullMs);
 }
 
-/** How much of `full` this run does: all of it with `--full`. */
+/** Returns `full` under `--full`, otherwise a third of it. */
 export function shareOf(full: number): number {
   return process.env['KVORUM_FULL'] === '1' ? full : Math.ceil(full / SHARE);
 }
 
-/** The seed of the first plan of a test. */
+/** Returns the first seed of a randomized test: KVORUM_SEED, or 1 by default. */
 export function firstSeed(): number {
   const given = process.env['KVORUM_SEED'];
   return given === undefined ? 1 : wholeNumber('KVORUM_SEED', given);

@@ -1,4 +1,7 @@
-/** Certificates for tests, made anew in a temporary folder: an authority, a node, a server, a client, and a list of revoked ones. */
+/**
+ * Generates test certificates in a temporary directory: a CA, node, server and client certificates, and a
+ * revocation list.
+ */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -19,15 +22,18 @@ export interface CertificateFiles extends CertificateAndKey {
 export interface TestCertificates {
   readonly directory: string;
   readonly ca: CertificateFiles;
-  /** For localhost, 127.0.0.1 and ::1, and the URI kvorum://main/1. */
+  /** Valid for localhost, 127.0.0.1, ::1 and the URI kvorum://main/1. */
   readonly node: CertificateFiles;
   readonly server: CertificateFiles;
-  /** Of the user ann. */
+  /** The client certificate of user ann. */
   readonly client: CertificateFiles;
-  /** Of the user bob, who is on the list. */
+  /** The client certificate of user bob, which is on the revocation list. */
   readonly revoked: CertificateFiles;
   readonly revocationList: string;
-  /** One more of the same authority, into files `NAME.pem` and `NAME-key.pem`. `nowMs` in the past with few `days` makes an expired one. */
+  /**
+   * Issues another certificate from the same CA and writes `NAME.pem` and `NAME-key.pem`. For an expired
+   * certificate, pass a past `nowMs` and a small `days`.
+   */
   issue(name: string, options: Partial<CertificateOptions>): CertificateFiles;
   remove(): void;
 }
@@ -43,7 +49,7 @@ export function testCertificates(cluster = 'main'): TestCertificates {
     writeFileSync(key, made.keyPem, { mode: 0o600 });
     return { certificate, key, ...made };
   };
-  // The authority is old enough to have issued expired certificates.
+  // Backdate the CA so that it can issue certificates that have already expired.
   const ca = saved('ca', makeAuthority({ name: 'test authority', nowMs: nowMs - 365 * 86_400_000 }));
   const issue = (name: string, options: Partial<CertificateOptions>): CertificateFiles =>
     saved(name, issueCertificate(ca, { commonName: name, usage: 'client', nowMs, ...options }));

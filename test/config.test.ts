@@ -1,11 +1,14 @@
-/** Settings are checked once: an error names the setting, the value given and what is allowed, and what comes out is whole and frozen. */
+/**
+ * Tests config validation. An error names the setting, the given value and the allowed values. A parsed
+ * config is complete and frozen.
+ */
 
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../src/config.ts';
 import { KvError } from '../src/errors.ts';
 import { test } from './suite.ts';
 
-/** The message with which an input is refused. */
+/** Returns the error message for an invalid config. */
 function refusal(input: unknown): string {
   try {
     parseConfig(input);
@@ -56,7 +59,10 @@ test('a configuration cannot be changed afterwards', () => {
   }, TypeError);
 });
 
-/** What is wrong, and the three things that the message must say: setting, value, what is allowed. */
+/**
+ * Invalid inputs with their expected messages. Each message names the setting, the value and the allowed
+ * values.
+ */
 const WRONG: readonly (readonly [unknown, string])[] = [
   [{ limits: { maxKeyBytes: 0 } }, 'limits.maxKeyBytes is 0, allowed: at least 1'],
   [{ limits: { maxKeyBytes: 65_537 } }, 'limits.maxKeyBytes is 65537, allowed: at most 65536'],

@@ -1,4 +1,4 @@
-/** Times as people type them. */
+/** Tests the parsing of human-readable durations. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../src/errors.ts';
 import { formatDuration, parseDurationMs } from '../src/foundation/durations.ts';

@@ -1,4 +1,4 @@
-/** The embedded store on a real disk: what `open` promises. */
+/** Tests the guarantees of `open` for an embedded store on a real disk. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -34,7 +34,10 @@ for (const durability of ['fsync', 'os', 'relaxed'] as const) {
     }));
 }
 
-/** What a watch from a revision on tells: keys, with a minus for deletes; or the code of its error. */
+/**
+ * Collects watch events from a revision as `key@revision`, with a leading minus for deletes. Appends the
+ * error code if the watch fails.
+ */
 async function eventsFrom(store: Store, fromRevision: number): Promise<string[]> {
   const told: string[] = [];
   try {

@@ -1,4 +1,4 @@
-/** Error codes are part of the wire: their numbers are unique and come back as the same code. */
+/** Error codes are part of the wire protocol: their numbers must be unique and map back to the same code. */
 
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,4 @@
-/** What has expired is not shown, neither by a store that is opened for a moment nor in the moment after. */
+/** Checks that expired keys are never visible, even in a briefly opened store or right after they expire. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,7 @@
-/** Preloaded by run.ts into tests that use fast-check: their properties draw the same inputs in every run, others with KVORUM_SEED=N. */
+/**
+ * run.ts preloads this module into fast-check tests, so that every run generates the same inputs.
+ * KVORUM_SEED=N selects another seed.
+ */
 import * as fc from 'fast-check';
 import { firstSeed } from './budget.ts';
 

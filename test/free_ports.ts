@@ -1,10 +1,10 @@
 /** Finds free TCP ports on the loopback address. */
 import { createServer, type Server } from 'node:net';
 
-/** Loopback ports, free a moment ago, `step` apart: the first of `count`. */
+/** Returns `count` loopback ports, `step` apart, that were free a moment ago. */
 export async function freePorts(count: number, step = 1): Promise<number[]> {
   for (let attempt = 0; attempt < 200; attempt++) {
-    // Below the range from which the system takes the ports of outgoing connections.
+    // Stay below the ephemeral port range, which the OS uses for outgoing connections.
     const base = 10_000 + Math.floor(Math.random() * 20_000);
     const ports = Array.from({ length: count }, (_, i) => base + i * step);
     const servers = await Promise.all(ports.map(listenOn));
@@ -19,7 +19,7 @@ export async function freePort(): Promise<number> {
   return (await freePorts(1))[0]!;
 }
 
-/** Holds a port, so that it is taken; undefined when it is taken already. */
+/** Occupies a port by listening on it. Returns undefined if the port is already in use. */
 export function listenOn(port: number): Promise<Server | undefined> {
   return new Promise((resolve) => {
     const server = createServer();

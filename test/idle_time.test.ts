@@ -1,4 +1,4 @@
-/** What the runner takes for processors with time to spare. */
+/** Tests how the test runner measures idle CPU time. */
 import * as assert from 'uvu/assert';
 import { idleShare, processorTimes } from './idle_time.ts';
 import { test } from './suite.ts';

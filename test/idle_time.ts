@@ -1,4 +1,4 @@
-/** Whether the processors of this machine have had time to spare since the last look. */
+/** Measures this machine's idle CPU time between two samples. */
 import { cpus } from 'node:os';
 
 export interface ProcessorTimes {
@@ -15,7 +15,7 @@ export function processorTimes(): ProcessorTimes {
   };
 }
 
-/** Share of the time between two looks, 0 to 1, that the processors did nothing in. */
+/** Returns the fraction of time, from 0 to 1, that the CPUs were idle between two samples. */
 export function idleShare(before: ProcessorTimes, after: ProcessorTimes): number {
   const allMs = after.allMs - before.allMs;
   return allMs <= 0 ? 0 : (after.idleMs - before.idleMs) / allMs;

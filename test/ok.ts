@@ -1,9 +1,11 @@
 /**
- * `npm run ok`: everything a change must pass before it is committed. Types have been checked by the build that npm runs first.
+ * `npm run ok` runs all checks that a change must pass before it is committed. The build that npm runs first
+ * does the type check.
  *
  *     node build/test/ok.js [--no-tests]
  *
- * Steps run one after the other; the first that fails is shown whole and ends the run with exit code 1. `--no-tests` leaves the quick tests to a caller that runs them itself.
+ * Steps run sequentially. The first failing step prints its full output and ends the run with exit code 1.
+ * `--no-tests` skips the quick tests, for callers that run them separately.
  */
 import { spawn } from 'node:child_process';
 import { dirname, join } from 'node:path';
@@ -65,7 +67,7 @@ function runStep(step: Step): Promise<Outcome> {
   });
 }
 
-/** The line that says how much was checked, where a step prints one. */
+/** Returns the last line of a step's output, which holds its totals if it prints any. */
 function summary(output: string): string {
   return output.trimEnd().split('\n').at(-1)?.trim() ?? '';
 }

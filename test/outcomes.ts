@@ -1,4 +1,7 @@
-/** Reports how a call ends. An error that is not a KvError fails the test, except in `codeOrMessageOf` and `thrownBy`. */
+/**
+ * Reports how a call ends. An error that is not a KvError fails the test, except in `codeOrMessageOf` and
+ * `thrownBy`.
+ */
 import * as assert from 'uvu/assert';
 import { type ErrorCode, KvError } from '../src/errors.ts';
 
@@ -55,7 +58,7 @@ export async function rejects(work: Work, code: ErrorCode): Promise<KvError> {
   return error;
 }
 
-/** Whatever a call throws, or undefined if the call succeeds. */
+/** Returns the value that a call throws, or undefined if the call succeeds. */
 export async function thrownBy(work: Work): Promise<unknown> {
   try {
     await (typeof work === 'function' ? work() : work);

@@ -1,4 +1,7 @@
-/** A private key that other users can read or change is refused, with the command that corrects it; secrets as Kubernetes mounts them are taken. */
+/**
+ * Tests that a private key that other users can read or modify is rejected, with a command to fix its
+ * permissions. Secrets mounted by Kubernetes are accepted.
+ */
 import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -24,7 +27,7 @@ test('a private file may be read by its owner, or by a group of this process whe
   for (const mode of [0o640, 0o620, 0o604, 0o602, 0o644, 0o666])
     assert.match(problem(mode, MINE), 'chmod 600 /k');
   for (const mode of [0o660, 0o644, 0o444]) assert.match(problem(mode, MOUNTED), 'chmod 640 /k');
-  // A group of root's that this process is not in.
+  // Root owns the file, and this process is not in the file's group.
   assert.match(problem(0o640, OF_ROOT), '(mode 0640): run chown 1000 /k && chmod 600 /k');
 });
 

@@ -1,4 +1,4 @@
-/** A logger that keeps its lines, for tests that ask what an operator is told. */
+/** A logger that records its lines, for tests that check log output. */
 import type { LogFields, Logger } from '../src/observability/logger.ts';
 
 export interface RecordedLine {
@@ -10,7 +10,7 @@ export interface RecordedLine {
 export class RecordedLogger implements Logger {
   readonly lines: RecordedLine[] = [];
 
-  /** The messages of a level, oldest first. */
+  /** Returns the messages logged at a level, oldest first. */
   of(level: RecordedLine['level']): string[] {
     return this.lines.filter((line) => line.level === level).map(({ message }) => message);
   }

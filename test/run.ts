@@ -1,13 +1,18 @@
 /**
- * Runs the test files, each in a process of its own, two at a time and more where those leave the processors idle, and prints the totals.
+ * Runs each test file in its own process and prints the totals. Runs two files at a time, or more while the
+ * CPUs are idle.
  *
  *     node build/test/run.js [--quick] [--full] [--coverage] [--jobs N] [WORD ...]
  *
- * `--quick` leaves out `*.slow.test.js`; `--full` gives open-ended tests all of their time (budget.ts); WORDs choose the files whose path contains one of them. uvu knows no
- * time-outs: a file that takes longer than its allowance is killed and counts as one failure. A full run installs the servers that its files ask for (binaries.ts).
+ * `--quick` skips `*.slow.test.js`. `--full` gives open-ended tests their full time budget (budget.ts). WORDs
+ * select the files whose path contains one of them. uvu has no timeouts, so the runner kills a file that
+ * exceeds its time limit and counts one failure. Without `--quick`, it installs the servers that the files
+ * need (binaries.ts).
  *
- * Slow tests run real processes and timers beside each other, and a moment in which the machine stands still can fail them. Each that fails runs once more, alone, with the same
- * seeds: a fault fails again. Both outputs are shown, and `retried: N` stands above the totals. The last line is `N passed, N failed` (and `, N skipped` where something was).
+ * Slow tests run real processes and timers concurrently, so a machine stall can fail them. The runner retries
+ * each failed slow file once, in isolation and with the same seeds, so that a real bug fails again. It prints
+ * both outputs, and `retried: N` above the totals. The last line is `N passed, N failed`, plus `, N skipped`
+ * if any were skipped.
  */
 import { spawn } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
@@ -19,17 +24,20 @@ import { idleShare, processorTimes } from './idle_time.ts';
 
 const ownFolder = dirname(fileURLToPath(import.meta.url));
 const projectRoot = join(ownFolder, '..', '..');
-/** Another folder with compiled tests, without sources: for the test of this runner. */
+/** An alternative folder of compiled tests without sources. The runner's own test sets it. */
 const otherRoot = process.env['KVORUM_TEST_ROOT'];
 const testRoot = otherRoot ?? ownFolder;
 const FIXED_SEED = new URL('./fixed_seed.js', import.meta.url).href;
 const QUICK_LIMIT_MS = 60_000;
 const SLOW_LIMIT_MS = 600_000;
 const LINE_COVERAGE_PERCENT = 95;
-/** Slow tests that do at length, or at random, what others have covered: measuring them takes half as long again. */
+/**
+ * Slow tests that run without coverage. They exercise code that other tests cover, and measuring would make
+ * them 50% slower.
+ */
 const UNMEASURED =
   /^(storage\/trees|raft|differential|foreign|docs|package|releases|drill|deploy|chaos|threads|kv|end_to_end|sim\/check|node\/.*(crash|repair|disk|room)).*\.slow\.test\.js$/;
-/** Where the processors were idle for more than this share of the time between two looks, one more file is begun. */
+/** The runner starts an extra file when the CPU idle ratio between two samples exceeds this value. */
 const SPARE_SHARE = 0.3;
 const LOOK_EVERY_MS = 3_000;
 const MAX_MORE = 2;
@@ -85,18 +93,21 @@ function findFiles(folder: string): string[] {
     .sort((a, b) => Number(isSlow(b)) - Number(isSlow(a)) || (a < b ? -1 : 1));
 }
 
-/** Slow ones are run first: a long one begun last would run alone. */
+/** Slow files run first, so that a long one does not delay the end of the run. */
 function isSlow(file: string): boolean {
   return file.endsWith('.slow.test.js');
 }
 
-/** A compiled test whose source is gone (renamed, or of another branch) is left where it lies and counts for nothing. */
+/**
+ * Returns the source path of a compiled test. The runner ignores tests whose source is missing, as after a
+ * rename or branch switch.
+ */
 function sourceOf(file: string): string {
   if (otherRoot !== undefined) return file;
   return join(projectRoot, 'test', relative(testRoot, file).replace(/\.js$/, '.ts'));
 }
 
-/** Brings the servers that the files ask for onto the machine, where that may be done; says what could not be had. */
+/** Installs the servers that the files need, if permitted. Prints those that remain unavailable. */
 function provideBinaries(files: readonly string[]): void {
   const names = files.flatMap((file) => neededBy(readFileSync(sourceOf(file), 'utf8')));
   const missing = installMissing([...new Set(names)]);
@@ -113,7 +124,7 @@ function runFile(file: string, env: NodeJS.ProcessEnv): Promise<FileResult> {
   const limitMs = isSlow(file) ? SLOW_LIMIT_MS : QUICK_LIMIT_MS;
   const started = Date.now();
   return new Promise((resolve) => {
-    // A group of its own, so that whatever a stuck test had started ends with it.
+    // Use a separate process group, so that killing a stuck test also kills its children.
     const child = spawn(process.execPath, [...nodeFlags(file), file], {
       cwd: projectRoot,
       env,
@@ -134,7 +145,7 @@ function runFile(file: string, env: NodeJS.ProcessEnv): Promise<FileResult> {
       const output = Buffer.concat(chunks).toString();
       const total = count(output, 'Total');
       const passed = count(output, 'Passed');
-      // A file that cannot run here says so in a line and has no tests; without that line it is broken.
+      // A file that cannot run here prints a `skipped:` line. Any other file without tests counts as failed.
       const wholeSkipped = code === 0 && total === 0 && /^skipped: /m.test(output);
       const skipped = wholeSkipped ? 1 : count(output, 'Skipped');
       const finished = code === 0 && (total > 0 || wholeSkipped);
@@ -150,7 +161,7 @@ function runFile(file: string, env: NodeJS.ProcessEnv): Promise<FileResult> {
   });
 }
 
-/** uvu closes a run with lines like `Total: 3`, once per process. */
+/** Sums uvu's summary lines such as `Total: 3`, which it prints once per process. */
 function count(output: string, name: string): number {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: uvu may colour its totals
   const plain = output.replace(/\u001b\[[0-9;]*m/g, '');
@@ -168,7 +179,10 @@ function killGroup(pid: number | undefined): void {
   }
 }
 
-/** A comment `// waits: why` marks a test that leaves the processor idle most of the time: one of them runs beside the others. */
+/**
+ * A `// waits: why` comment marks a mostly idle test. One such test at a time runs in addition to the regular
+ * jobs.
+ */
 function waits(file: string): boolean {
   return /^\/\/ waits: /m.test(readFileSync(sourceOf(file), 'utf8'));
 }
@@ -177,7 +191,7 @@ async function runAll(files: readonly string[], jobs: number, env: NodeJS.Proces
   const waiting = jobs > 1 ? files.filter(waits) : [];
   const working = files.filter((file) => !waiting.includes(file));
   const results: FileResult[] = [];
-  /** Runs the first file that is left; false: there is none. */
+  /** Runs the next queued file. Returns false if all queues are empty. */
   const runNext = async (...queues: string[][]): Promise<boolean> => {
     const file = queues.find((queue) => queue.length > 0)?.shift();
     if (file === undefined) return false;
@@ -214,7 +228,9 @@ function report({ file, passed, failed, skipped, seconds, output }: FileResult):
   else for (const line of output.split('\n')) if (line.startsWith('skipped: ')) console.log(`     ${line}`);
 }
 
-/** Runs the slow files that failed once more, one at a time. Gives how many, and the results with theirs in place of the first ones. */
+/**
+ * Retries each failed slow file once, sequentially. Returns the number of retries and the updated results.
+ */
 async function retryFailed(
   results: readonly FileResult[],
   env: NodeJS.ProcessEnv,
@@ -231,7 +247,7 @@ async function retryFailed(
   return { retried: again.length, results: [...kept, ...second] };
 }
 
-/** Files whose sources hold types only: nothing of them runs, so nothing can be covered. */
+/** Returns the built files whose sources contain only types, and so have no code to cover. */
 function filesWithoutCode(folder: string): string[] {
   return readdirSync(join(projectRoot, folder), { withFileTypes: true, recursive: true })
     .filter((entry) => entry.isFile() && entry.name.endsWith('.js'))
@@ -244,8 +260,8 @@ function filesWithoutCode(folder: string): string[] {
 }
 
 /**
- * Line coverage of src/ and transports/, in lines of the TypeScript sources; files that no test loaded count as uncovered. Gives c8's exit code: not zero below
- * the bar.
+ * Reports line coverage of the TypeScript sources in src/ and transports/. Files that no test loaded count as
+ * uncovered. Returns c8's exit code, which is non-zero below the threshold.
  */
 function reportCoverage(directory: string): Promise<number> {
   const folders = ['build/src', 'build/transports'];
@@ -277,7 +293,7 @@ async function main(): Promise<void> {
     rmSync(coverageDirectory, { recursive: true, force: true });
     mkdirSync(coverageDirectory, { recursive: true });
     env['NODE_V8_COVERAGE'] = coverageDirectory;
-    // What is not measured runs the command as it is shipped, which starts faster.
+    // Commands that run without coverage use the bundled CLI, which starts faster.
     env['KVORUM_TEST_PACKED'] = '1';
   }
   const { results, retried } = await retryFailed(await runAll(files, options.jobs, env), env);

@@ -1,4 +1,4 @@
-/** The runner of the tests, run on tests of its own: what fails, what is tried again, and what the last lines say. */
+/** Tests the test runner on generated test files: failures, retries and summary lines. */
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -9,7 +9,10 @@ import { test } from './suite.ts';
 
 const RUNNER = fileURLToPath(new URL('./run.js', import.meta.url));
 
-/** What a test file prints that runs one test; `fails` is an expression over `life`, the number of times that the file has run. */
+/**
+ * Returns the source of a file that prints the result of one test. `fails` is an expression over `life`, the
+ * number of times the file has run.
+ */
 const file = (fails: string): string => `
   import { appendFileSync, readFileSync } from 'node:fs';
   const lives = new URL(import.meta.url + '.lives');

@@ -1,6 +1,7 @@
 /**
- * uvu's `test` and `suite`, which show whatever is thrown: uvu prints an error's `details` as a text, stumbles over those of a KvError (an object), and drops the message with
- * all tests that were to follow.
+ * Wraps uvu's `test` and `suite` so that any thrown value is printed. uvu expects an error's `details` to be
+ * a string. It crashes on a KvError, whose `details` is an object, which loses the message and skips the
+ * remaining tests.
  */
 import { inspect } from 'node:util';
 import { type Callback, type Context, type Test, suite as uvuSuite, test as uvuTest } from 'uvu';

@@ -1,8 +1,8 @@
-/** Time that passes when a test lets it. */
+/** A fake clock for tests. */
 import type { Ports, TimerHandle } from '../src/ports.ts';
 import { realPorts } from '../src/real_ports.ts';
 
-/** Timers that run when the test lets time pass. */
+/** A clock whose timers fire only when the test advances it. */
 export class TestTime {
   nowMs = 0;
   readonly #timers = new Set<{ atMs: number; readonly everyMs: number; readonly run: () => void }>();
@@ -43,7 +43,7 @@ export class TestTime {
   }
 }
 
-/** Lets promises and what comes after I/O run. */
+/** Lets pending promises and `setImmediate` callbacks run. */
 export async function settled(): Promise<void> {
   for (let i = 0; i < 3; i++) await new Promise((resolve) => setImmediate(resolve));
 }

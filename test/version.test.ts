@@ -1,4 +1,4 @@
-/** The version that the program tells is the package's. */
+/** Tests that the program reports the version in package.json. */
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { VERSION } from '../src/foundation/version.ts';

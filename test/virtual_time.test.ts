@@ -1,4 +1,4 @@
-/** The virtual time that cluster tests rely on. */
+/** Tests the virtual time that the cluster tests rely on. */
 import * as assert from 'uvu/assert';
 import { thrownBy } from './outcomes.ts';
 import { test } from './suite.ts';

@@ -1,16 +1,22 @@
 /**
- * Virtual time that advances with the event loop, for tests of whole nodes. A test that advances time by hand uses test_time.ts.
+ * Virtual time that advances with the event loop, for tests of whole nodes. A test that advances time by hand
+ * uses test_time.ts.
  *
- * A test file calls `useVirtualTime()` before its first test. `testPorts`, the labs and waiting.ts then use virtual time; otherwise they use real time.
+ * A test file calls `useVirtualTime()` before its first test. `testPorts`, the labs and waiting.ts then use
+ * virtual time; otherwise they use real time.
  *
- * Invariants: time advances by one fixed step a turn of the event loop, and only while a timer is set. A stalled machine therefore expires no timeout.
- * Timers run in the order of their deadlines. Computation takes no virtual time, so a test of processor time needs real time.
- * So does a test that writes at full speed and expects periodic housekeeping to keep up.
+ * Invariants: time advances by one fixed step a turn of the event loop, and only while a timer is set. A
+ * stalled machine therefore expires no timeout. Timers run in the order of their deadlines. Computation takes
+ * no virtual time, so a test of processor time needs real time. So does a test that writes at full speed and
+ * expects periodic housekeeping to keep up.
  */
 import type { Clock, Ports, TimerHandle } from '../src/ports.ts';
 import { realPorts } from '../src/real_ports.ts';
 
-/** A message or a disk operation in memory takes a few turns: far less than a Raft tick. */
+/**
+ * Virtual time per event loop turn. An in-memory message or disk operation takes a few turns, far less than a
+ * Raft tick.
+ */
 const TURN_MS = 1 / 16;
 /** Node's timers have the same minimum. */
 const MIN_DELAY_MS = 1;
@@ -86,7 +92,10 @@ class VirtualTime implements Clock {
 const real = realPorts();
 let virtual: VirtualTime | undefined;
 
-/** `paced` keeps virtual time from outrunning real time. Tests over loopback sockets need that: the kernel delivers in real time. */
+/**
+ * `paced` keeps virtual time from outrunning real time. Tests over loopback sockets need that: the kernel
+ * delivers in real time.
+ */
 export function useVirtualTime({ paced = false } = {}): void {
   virtual = new VirtualTime(paced);
 }

@@ -1,4 +1,6 @@
-/** Waits for conditions, for time and for turns of the event loop. Times are virtual after `useVirtualTime()`. */
+/**
+ * Waits for conditions, for time and for turns of the event loop. Times are virtual after `useVirtualTime()`.
+ */
 import { testPorts } from './virtual_time.ts';
 
 const UNTIL_LIMIT_MS = 10_000;

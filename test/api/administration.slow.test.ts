@@ -1,4 +1,7 @@
-/** Users with exactly one action of administration, through every door of one server: what it allows is answered, all else refused. */
+/**
+ * Tests users with a single admin permission on every door: the server allows that action and denies all
+ * others.
+ */
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
@@ -51,7 +54,9 @@ test.after(async () => {
   await nats?.stop();
 });
 
-/** Whether each call is refused for want of a right, by the action that it needs. */
+/**
+ * Admin calls, each with the permission it requires and a function that returns whether the server denies it.
+ */
 type Asked = readonly (readonly [needs: AdminAction, what: string, isRefused: () => Promise<boolean>])[];
 
 const refusedBy = (run: () => Promise<unknown>) => async () => (await codeOf(run)) === 'PERMISSION_DENIED';

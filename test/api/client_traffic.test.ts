@@ -1,4 +1,7 @@
-/** Connections and bytes of clients by protocol: what closed connections had stays counted, once. */
+/**
+ * Tests per-protocol connection and byte counters. The bytes of a closed connection stay in the total exactly
+ * once.
+ */
 import * as assert from 'uvu/assert';
 import { ClientTraffic } from '../../src/api/client_traffic.ts';
 import type { ByteStream, ListenEvents } from '../../src/streams/byte_stream.ts';

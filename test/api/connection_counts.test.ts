@@ -1,4 +1,4 @@
-/** Connections by address: counted until they are closed, and what an address counts as. */
+/** Tests per-address connection counts: release on close, and which addresses share a count. */
 import { EventEmitter } from 'node:events';
 import * as assert from 'uvu/assert';
 import { ConnectionCounts } from '../../src/api/connection_counts.ts';

@@ -1,4 +1,7 @@
-/** What stands in front of the service and around it, through every door of a real server: metrics, hooks, requests per second, connections by address. */
+/**
+ * Tests metrics, middleware hooks, rate limits and per-address connection limits on every door of a real
+ * server.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect as connectTcp, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -39,7 +42,7 @@ async function withServer(
   }
 }
 
-/** Through the JSON gateway. */
+/** Writes a key through the JSON gateway. */
 async function putJson(address: string, key: string): Promise<{ status: number; body: string }> {
   const body = JSON.stringify({ key: base64(key), value: base64('v') });
   const answer = await fetch(`http://${address}/v3/kv/put`, { method: 'POST', body });
@@ -133,7 +136,10 @@ test('requests past a quota a second are refused through every door, others are 
     await store.close();
   }));
 
-/** What the server says to a connection from an address, up to its first bytes or its end. */
+/**
+ * Connects from the local address `from` and sends data. `said` resolves to the first chunk received, or to
+ * an empty buffer if the connection closes first.
+ */
 function dial(
   address: string,
   from: string,

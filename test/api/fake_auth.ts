@@ -1,4 +1,4 @@
-/** A stand-in for the part of a service that knows users: passwords in plain text, tokens that say whose they are. */
+/** A fake `AuthService` with plain-text passwords and tokens that contain the user name. */
 
 import { KvError } from '../../src/errors.ts';
 import type { Identity } from '../../src/security/identity.ts';
@@ -9,11 +9,11 @@ export class FakeAuth implements AuthService {
   readonly passwords = new Map<string, string>();
   readonly requests: AuthRequest[] = [];
   enabled = false;
-  /** Tokens of an earlier one are refused. */
+  /** Tokens of an earlier generation are rejected. */
   generation = 1;
   authenticated = 0;
   renewed = 0;
-  /** 0: tokens do not end. */
+  /** Token lifetime. 0 means that tokens never expire. */
   ttlMs = 0;
 
   async authenticate(name: string, password: string): Promise<LoginResult> {
@@ -53,7 +53,7 @@ export class FakeAuth implements AuthService {
     return { user: commonName, generation: this.generation, expiresAtMs: 0 };
   }
 
-  /** What a service does with every call. */
+  /** Validates the caller's identity, as a real service does on every call. */
   check(identity: Identity | undefined): void {
     if (!this.enabled) return;
     if (identity === undefined) throw new KvError('USER_EMPTY', 'nobody is named');

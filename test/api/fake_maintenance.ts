@@ -1,4 +1,4 @@
-/** What a fake service answers about its upkeep: fixed facts, and what it was asked. */
+/** The maintenance methods of the fake service. They record each call and return fixed data. */
 
 import type { Alarm, AlarmCommand } from '../../src/kv/model/maintenance_command.ts';
 import { formatPrefix } from '../../src/kv/quotas.ts';
@@ -68,7 +68,7 @@ export abstract class FakeMaintenance {
     },
   };
 
-  /** Notes what was asked. */
+  /** Records a call. */
   protected abstract enter(name: string): Promise<void> | undefined;
 
   async compact({ revision, physical }: CompactRequest): Promise<number> {

@@ -1,6 +1,7 @@
 /**
- * A small real store behind the Service interface, for tests of doors and clients: versions in memory, sessions, watches from any revision. Several services
- * may share one FakeStore, as the nodes of a cluster do.
+ * A small in-memory store behind the `Service` interface, for door and client tests. It supports key
+ * versions, sessions and watches from any revision. Several services can share one `FakeStore` to act as a
+ * cluster.
  */
 
 import { KvError } from '../../src/errors.ts';
@@ -55,10 +56,10 @@ export class FakeStore {
   compactRevision = 0;
   members: MemberInfo[] = [];
   alarms: readonly Alarm[] = [];
-  /** How often a command changed something, by (session, sequence): never more than once. */
+  /** The `session/sequence` ID of each applied write. No ID may appear twice. */
   readonly applied: string[] = [];
   readonly sessions = new Map<number, Map<number, CommandResult>>();
-  /** Every event ever, in order. */
+  /** The full event history, in order. */
   readonly events: KvEvent[] = [];
   private readonly data = new Map<string, StoredRecord[]>();
   private readonly watchers = new Set<Watcher>();
@@ -249,18 +250,18 @@ export class FakeStore {
   }
 }
 
-/** One node's service over a store. Hooks let a test hold calls back or make them fail. */
+/** The service of one node, backed by a `FakeStore`. Tests use hooks to delay calls or make them fail. */
 export class FakeService extends FakeMaintenance implements Service {
   readonly id: number;
   readonly store: FakeStore;
   readonly auth = new FakeAuth();
-  /** What the node was asked, by name. */
+  /** The names of the calls received. */
   readonly calls: string[] = [];
   /** Called before each request; may throw or wait. */
   before: (name: string) => void | Promise<void> = () => {};
-  /** The leases there are. */
+  /** The TTL of each existing lease, by lease ID. */
   readonly leaseTtlsMs = new Map<bigint, number>();
-  /** Largest timeoutMs that was passed on. */
+  /** The `timeoutMs` of the most recent write. */
   lastTimeoutMs: number | undefined;
 
   constructor(store: FakeStore = new FakeStore(), id = 1) {

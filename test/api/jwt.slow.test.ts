@@ -1,4 +1,7 @@
-/** JSON Web Tokens through the doors of a server: who is let in, how long, and what happens when users, roles and keys change. */
+/**
+ * Tests JWT authentication on a server's doors: accepted tokens, expiry, and changes to users, roles and
+ * keys.
+ */
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
 import type { Identity } from '../../src/security/identity.ts';
@@ -70,7 +73,7 @@ const outside = (claims: object): Promise<string> =>
     kid: 'k',
   });
 
-/** The status of a write with these headers. */
+/** Sends a put with these headers and returns the HTTP status. */
 async function puts(headers: Record<string, string>, key = 'app/a'): Promise<number> {
   return (await rest.ask(`kv/${key}`, { method: 'PUT', body: 'x', headers })).status;
 }
@@ -116,7 +119,7 @@ test('a valid token gives another, until the password changes', async () => {
 
 test('a token that only names a user stands for the user as of now', async () => {
   await using root = await asRoot();
-  // As etcd would have issued it.
+  // A token with the claims that etcd issues.
   const token = await signed({ username: 'ann', revision: 1, exp: inSeconds(600) }, first);
   assert.is(await puts({ token }), 200);
   await using ann = await connect({ endpoints: [server.clientAddress], token });

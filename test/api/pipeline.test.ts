@@ -1,4 +1,7 @@
-/** What stands around the calls of the service: told of each once, may refuse, and costs nothing where it is not there. */
+/**
+ * Tests the middleware pipeline. Middleware sees each call once and may reject it. An empty pipeline adds no
+ * overhead.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

@@ -1,4 +1,7 @@
-/** `/livez`, `/readyz`, `/startupz` over a node's life: which of them fail when, and with which reasons. */
+/**
+ * Tests which of `/livez`, `/readyz` and `/startupz` fail in each phase of a node's lifecycle, and the
+ * reasons they report.
+ */
 import * as assert from 'uvu/assert';
 import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
@@ -9,7 +12,7 @@ import { FakeService } from './fake_service.ts';
 
 const QUERY = new URLSearchParams();
 
-/** The names of the checks that fail; undefined: no such page. */
+/** Returns the names of the failing checks, or undefined if `path` is not a probe. */
 async function failing(life: NodeLifecycle, path: string): Promise<string[] | undefined> {
   const page = await probePage(life, path, QUERY);
   if (page === undefined) return undefined;

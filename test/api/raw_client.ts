@@ -1,4 +1,4 @@
-/** A client of the TCP door without any intelligence, and a door over a fake service for it to talk to. */
+/** Test fixtures: a frame-level TCP client, and a TCP door backed by a fake service. */
 import { connect, type Socket } from 'node:net';
 import * as assert from 'uvu/assert';
 import { startTcpDoor, type TcpDoor, type TcpDoorOptions } from '../../src/api/tcp/door.ts';
@@ -19,7 +19,7 @@ export interface Frame {
   readonly reader: ByteReader;
 }
 
-/** A client without any intelligence: sends bytes, collects frames. */
+/** A minimal client that sends bytes and collects the frames it receives. */
 export class RawClient {
   readonly socket: Socket;
   readonly frames: Frame[] = [];
@@ -28,7 +28,7 @@ export class RawClient {
   private readonly cutter = new FrameReader(1 << 28);
   private changed: () => void = () => {};
 
-  /** @param localAddress where it comes from */
+  /** @param localAddress The source address of the connection. */
   constructor(address: string, localAddress?: string) {
     const colon = address.lastIndexOf(':');
     const port = Number(address.slice(colon + 1));
@@ -71,7 +71,7 @@ export class RawClient {
     assert.is(readWelcome(first.reader).nodeId, 1);
   }
 
-  /** The next frame that answers a request. */
+  /** Waits for the next response frame, optionally for a specific request. */
   async next(requestId?: number): Promise<Frame> {
     const matches = (one: Frame) => requestId === undefined || one.requestId === requestId;
     await this.until(() => this.frames.some(matches) || this.ended);

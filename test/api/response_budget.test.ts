@@ -1,4 +1,7 @@
-/** Who may hold how much of the memory of answers, who waits for it, and who is closed for it, in virtual time. */
+/**
+ * Tests the response memory budget in virtual time: each client's share, waiting for capacity, and which
+ * connections get closed.
+ */
 import * as assert from 'uvu/assert';
 import { type ConnectionBudget, ResponseBudget } from '../../src/api/response_budget.ts';
 import { KvError } from '../../src/errors.ts';
@@ -26,7 +29,10 @@ function begin(limitBytes = LIMIT) {
   return { time, budget, connect, closed, logged };
 }
 
-/** How an answer of so many bytes fares that is made in pages; it stays unread when it is made. */
+/**
+ * Simulates building a response of a given size page by page. The finished response stays buffered until
+ * `read` is called.
+ */
 class Reading {
   outcome: 'reads' | 'waits' | 'made' | string = 'reads';
   restarts = 0;
@@ -37,7 +43,7 @@ class Reading {
     void this.#run(connection.begin(), bytes, deadlineMs);
   }
 
-  /** The client takes all of it. */
+  /** Simulates the client reading the whole response. */
   read(): void {
     this.#connection.recordProgress();
     this.#connection.setOutput(0);
@@ -138,7 +144,7 @@ test('large answers that are made at the same time all come to their end', async
   for (let i = 0; i < 12; i++) {
     const connection = connect(`10.0.0.${i % 3}`);
     const hold = connection.begin();
-    // In turns, a page each, as the event loop has it.
+    // The reads interleave, each adding one page per event loop turn.
     const run = async (): Promise<void> => {
       for (let made = 0; made < 15 * MIB; ) {
         const room = hold.grow(made + MIB, DEADLINE_MS);

@@ -1,7 +1,9 @@
 /**
- * Clients that ask for much and do not read it, at each door: the memory of their answers stays within its bound, clients beside them are answered, and all of it is given back.
+ * Tests every door with clients that request large responses and do not read them. Response memory stays
+ * within its limit and is fully released, and other clients are still served.
  *
- * The reads are those of a node (node/range_reads.ts) over a store in memory; bytes are counted by the budget that the doors share.
+ * The tests run a node's read path (node/range_reads.ts) over an in-memory store. The budget shared by the
+ * doors counts the bytes.
  */
 import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
@@ -27,7 +29,7 @@ import { RawClient, socketTurns, stored } from './raw_client.ts';
 const MIB = 1024 * 1024;
 const LIMIT = 36 * MIB;
 const RECORDS = 48;
-/** All keys together are 12 MiB: much more than the operating system keeps for a client that does not read. */
+/** The values total 12 MiB, far more than the kernel buffers for a client that does not read. */
 const VALUE = new Uint8Array(MIB / 4).fill(118);
 const SLOW_CLIENTS = 8;
 
@@ -36,16 +38,19 @@ interface Lab {
   readonly answers: ResponseBudget;
   readonly tcp: string;
   readonly etcd: string;
-  /** The most that was held at any time. */
+  /** The peak number of response bytes held. */
   peakBytes: number;
   requestTimeoutMs: number;
 }
 
-/** A client of one door; `local` is the address that it comes from. Over HTTP/2 a client takes what it has given a window for, whether its program reads it or not: those that do not read give a small one. */
+/**
+ * A client of one door, connected from the source address `local`. An HTTP/2 client receives a full
+ * flow-control window even if the application does not read, so slow clients use a small window.
+ */
 interface Client {
-  /** Asks for keys from k/00 up to `end`, and does not read the answer. */
+  /** Requests the keys from k/00 to `end` without reading the response. */
   ask(end: string): void;
-  /** Asks, reads, and gives how many records came, or the code of the error. */
+  /** Requests the same range and reads the response. Returns the record count or the error code. */
   read(end: string): Promise<number | string>;
   close(): void;
 }
@@ -181,7 +186,7 @@ const json1: Dial = (lab, local) => {
   };
 };
 
-/** Over HTTP/2, whatever is asked in. */
+/** Returns an HTTP/2 client factory for the given request encoding. */
 function overHttp2(
   path: string,
   contentType: string,
@@ -258,7 +263,7 @@ for (const [name, dial, overloaded] of DOORS) {
     const stranger = await dial(lab, '127.0.0.2');
     assert.is(await stranger.read('k/99'), RECORDS, 'all there is, for another address');
     assert.ok(answers.waitingReads > 0, 'those who do not read still wait');
-    // Whoever can't be answered in time is told to come again.
+    // A request that cannot be served before its timeout gets a retryable overload error.
     lab.requestTimeoutMs = 300;
     assert.is(await neighbour.read('k/99'), overloaded);
     assert.ok(lab.peakBytes > MIB && lab.peakBytes <= LIMIT, `${lab.peakBytes} bytes were held`);

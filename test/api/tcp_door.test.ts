@@ -1,4 +1,4 @@
-/** The TCP door against a raw socket: what it answers, what it refuses, and that everything stays bounded. */
+/** Tests the TCP door with a raw socket: responses, rejected input and resource limits. */
 
 import * as assert from 'uvu/assert';
 import { startTcpDoor } from '../../src/api/tcp/door.ts';
@@ -69,7 +69,7 @@ test('requests past the bound wait in the socket and are begun when others end',
       for (let id = 1; id <= 10; id++) client.send(OPCODE.WRITE, id, putFields('k', 'v'));
       await until(() => service.calls.filter((name) => name === 'write').length >= 4);
       client.send(OPCODE.PING, 99);
-      // Everything behind the bound is untouched as long as nothing ends.
+      // The door does not start requests beyond the limit until a pending one completes.
       await socketTurns(20);
       assert.is(service.calls.filter((name) => name === 'write').length, 4);
       assert.is(client.frames.length, 0);

@@ -1,4 +1,7 @@
-/** Scans and watches through the TCP door: credit, order, parts, and clean ends. */
+/**
+ * Tests scans and watches on the TCP door: credit-based flow control, ordering, chunking and clean
+ * termination.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -41,7 +44,7 @@ test('a scan streams pages of one revision as far as its credit goes, and can be
         const page = readPage(next.reader);
         assert.is(page.revision, 50);
         for (const record of page.records) keys.push(Buffer.from(record.key).toString());
-        // Nothing more comes without credit.
+        // The server sends no further page until the client grants credit.
         await socketTurns(5);
         assert.is(client.frames.length, page.more ? 0 : 1);
         client.send(OPCODE.CREDIT, 7, (writer) => void writer.varint(sizeBytes));

@@ -1,4 +1,7 @@
-/** A server that listens on all addresses of its machine: every client is told the one by which it came, and never the wildcard. */
+/**
+ * Tests that a server listening on a wildcard address advertises the address that each client dialed, never
+ * the wildcard.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

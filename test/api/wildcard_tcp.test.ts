@@ -1,4 +1,7 @@
-/** Kvorum's own clients of a server that listens on all addresses of its machine are told the one by which they came, in lists of members and in statuses. */
+/**
+ * Tests that a server listening on a wildcard address reports the dialed address to native clients in member
+ * lists and statuses.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** An audit log on a disk in memory, with time that a test moves. */
+/** Test fixture: an audit log on an in-memory disk with a manual clock. */
 import { AuditLog, type AuditLogOptions } from '../../src/audit/audit_log.ts';
 import { parseConfig } from '../../src/config.ts';
 import type { AuditSettings } from '../../src/settings/audit_settings.ts';
@@ -26,7 +26,9 @@ export class AuditLab {
     return AuditLog.open({ directory: FOLDER, disk, ports, logger, settings, signer: this.#signer });
   }
 
-  /** A log with so many records, closed; in several files where the settings say so. */
+  /**
+   * Opens the log, appends `records` records and closes it. The log rotates files according to the settings.
+   */
   async filled(records: number): Promise<void> {
     const log = await this.open();
     for (let i = 0; i < records; i++) {
@@ -36,7 +38,7 @@ export class AuditLab {
     await log.close();
   }
 
-  /** Lets the log write what waits. */
+  /** Advances time so that the log flushes its pending records. */
   async written(): Promise<void> {
     await this.ports.advance(1_000);
     for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setImmediate(resolve));
@@ -50,7 +52,7 @@ export class AuditLab {
     return Buffer.from(await this.disk.readFile(`${FOLDER}/${name}`)).toString();
   }
 
-  /** The records of all files. */
+  /** Returns the parsed records of all log files. */
   async records(): Promise<Record<string, unknown>[]> {
     const texts = await Promise.all((await this.names()).map((name) => this.text(name)));
     return texts.flatMap((text) =>

@@ -1,4 +1,7 @@
-/** The audit log writes what it is told in order, over files, restarts, crashes and full disks, and says what it lacks. */
+/**
+ * Tests that the audit log keeps records in order across rotation, restarts, crashes and full disks, and
+ * reports dropped records.
+ */
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import { HeadSigner, HeadVerifier } from '../../src/audit/head_keys.ts';
@@ -26,7 +29,7 @@ test('records are written together, in order, and go on after a restart', async 
   const writesBefore = lab.disk.counts.get('write') ?? 0;
   for (const key of ['a', 'b', 'c']) log.add('put', put(key));
   await lab.written();
-  // The record that begins the file, and all others at once.
+  // One write for the file's header record and one for all other records.
   assert.is((lab.disk.counts.get('write') ?? 0) - writesBefore, 2);
   await log.close();
   const again = await lab.open();
@@ -78,7 +81,7 @@ test('records wait for a full disk; those that find no room are counted, and the
   assert.equal(Object.keys(gap?.['operations'] as object).sort(), ['delete', 'put']);
   assert.ok(String(gap?.['from']) <= String(gap?.['to']));
   assert.equal(records.at(-1)?.['keys'], ['after']);
-  // Nothing is lost or doubled of what was taken.
+  // No accepted record is lost or duplicated.
   assert.is(records.filter(({ event }) => event === 'call').length, 202 - omitted);
   assert.is((await verifyLog(lab.disk, FOLDER)).sound, true);
   assert.is(lab.logger.of('error').length, 1);

@@ -1,4 +1,7 @@
-/** What is recorded of a call: who, from where, what and its outcome; never a value, password or token. */
+/**
+ * Tests that an audit record contains the user, address, operation and outcome of a call, but never a value,
+ * password or token.
+ */
 import * as assert from 'uvu/assert';
 import { AuditMiddleware, type RecordSink } from '../../src/audit/audit_middleware.ts';
 import { bytesToAuditText, toAuditText } from '../../src/audit/audit_text.ts';

@@ -1,4 +1,4 @@
-/** One server with an audit log: callers over every door are told apart, and nothing secret is in the files. */
+/** Tests that a server's audit log identifies the callers of every door and contains no secrets. */
 // needs: nats-server
 import { generateKeyPairSync } from 'node:crypto';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';

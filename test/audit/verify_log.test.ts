@@ -1,4 +1,7 @@
-/** Whatever somebody does to a line of an audit log, `verify` finds it, says where, and says what is still sound. */
+/**
+ * Tests that `verifyLog` detects and locates any tampering with an audit log line, and reports the ranges
+ * that are still intact.
+ */
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import { type ChainedRecord, chainedLine, FIRST_HASH, headText, parseRecord } from '../../src/audit/chain.ts';
@@ -13,7 +16,7 @@ import { AuditLab, FOLDER } from './audit_lab.ts';
 const SEEDS = 20;
 const RECORDS = 250;
 
-/** Where a line stands. */
+/** The position of a line in the audit log. */
 interface Spot {
   readonly file: string;
   readonly index: number;
@@ -64,7 +67,8 @@ for (const [name, damage] of Object.entries(DAMAGES)) {
     const whole = new Map<string, string>();
     for (const file of await lab.names()) whole.set(file, await lab.text(file));
     assert.ok(whole.size >= 4);
-    // Behind the last two nothing stands that would tell; heads do (below).
+    // Skip the last two lines: no later record would reveal the damage. Saved heads detect that case (tested
+    // below).
     const spots = (await spotsOf(lab)).slice(0, -2);
     for (let seed = firstSeed(); seed < firstSeed() + SEEDS; seed++) {
       const random = seeded(seed);
@@ -79,7 +83,7 @@ for (const [name, damage] of Object.entries(DAMAGES)) {
       const about = `seed ${seed}: ${file}, line ${index + 1}: ${JSON.stringify(result.problems)}`;
       assert.is(result.sound, false, about);
       const [first] = result.problems;
-      // At the line, at the one that follows it, or at the beginning of the next file.
+      // The problem is reported within one line of the damage, or at the start of the next file.
       const isNear = first?.file === file ? Math.abs(first.line - (index + 1)) <= 1 : first?.line === 1;
       assert.ok(isNear, about);
       const [sound] = result.stretches;
@@ -135,7 +139,7 @@ test('a log that was made anew without the key is found, signatures left out or 
     const result = await verifyLog(lab.disk, FOLDER, { keys });
     assert.is(result.sound, false);
     assert.is(result.signedUpTo, undefined);
-    // A node that is started again signs what it finds, which does not help.
+    // A restarted node signs the log that it finds, but verification must still fail.
     await lab.filled(1);
     assert.is((await verifyLog(lab.disk, FOLDER, { keys })).problems[0]?.kind, 'not signed');
   }

@@ -1,4 +1,4 @@
-/** What `kvorum backup status` calls a problem, and what Prometheus is told. */
+/** Tests the problems that `kvorum backup status` reports, and the Prometheus metrics. */
 import * as assert from 'uvu/assert';
 import { generationOf, segmentName, snapshotName } from '../../src/backup/archive/archive_format.ts';
 import type { ArchiveStatus } from '../../src/backup/archive/archive_lease.ts';

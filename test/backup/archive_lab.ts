@@ -1,4 +1,7 @@
-/** Archivers over nodes and a place in this process: time runs many times as fast, the place can be away, and other clusters can answer in place of the first. */
+/**
+ * Test fixtures for archivers with in-process nodes and an in-memory target. Time is accelerated. A test can
+ * make the target unavailable or swap the source cluster.
+ */
 
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
 import type { ArchiveObject, ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
@@ -15,7 +18,9 @@ import { testPorts } from '../virtual_time.ts';
 
 const HURRY = 20;
 
-/** Clock and timers run so many times as fast; the time of day stays. */
+/**
+ * Returns ports whose monotonic clock and timers run faster by the given factor. The wall clock is unchanged.
+ */
 export function hurriedPorts(hurry = HURRY): Ports {
   const { clock, timers, random } = testPorts;
   return {
@@ -32,13 +37,13 @@ export function hurriedPorts(hurry = HURRY): Ports {
 export class MemoryTarget implements ArchiveTarget {
   readonly shownName = 'memory';
   readonly objects: Map<string, { readonly bytes: Uint8Array; readonly modifiedMs: number }>;
-  /** Why nothing works at the moment. */
+  /** While set, every operation fails with this error. */
   away: KvError | undefined;
   isConditional = true;
   /** Called before an object is written. */
   beforePut: (name: string) => void = () => undefined;
 
-  /** @param objects those of another way to the same place */
+  /** @param objects Pass another target's map to share its storage. */
   constructor(objects: MemoryTarget['objects'] = new Map()) {
     this.objects = objects;
   }
@@ -78,10 +83,10 @@ export class MemoryTarget implements ArchiveTarget {
   }
 }
 
-/** Asks the nodes of a lab in turn, as a client does. */
+/** A log source that queries the nodes of a test cluster round-robin, as a client does. */
 export class LabSource implements LogSource {
   lab: ClusterLab;
-  /** That of labs is always the same. */
+  /** Overrides the cluster ID, which is the same for all test clusters. */
   clusterId: string | undefined;
   #turn = 0;
 
@@ -140,7 +145,7 @@ export function startArchiver(
     ...options,
   });
   const run = archiver.run(stopping.signal);
-  // Looked at by `stop`.
+  // `stop` returns the rejection to the caller.
   run.catch(() => undefined);
   return {
     archiver,
@@ -152,7 +157,7 @@ export function startArchiver(
   };
 }
 
-/** Names of the keys that are written by the entries after the first snapshot of the newest stretch, in order. */
+/** Returns, in order, the keys written after the first snapshot of the archive's newest contiguous range. */
 export async function archivedPuts(target: ArchiveTarget): Promise<string[]> {
   const reader = new ArchiveReader(target);
   const plan = await reader.plan();

@@ -1,4 +1,4 @@
-/** Names and bytes of what lies in an archive. */
+/** Tests the naming and encoding of archive objects. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,7 @@
-/** A running archiver over real nodes: nothing is lost, gaps are known at once, one of several works. */
+/**
+ * Tests the archiver against real nodes: it loses no entries, detects gaps immediately, and only one of
+ * several archivers is active.
+ */
 import * as assert from 'uvu/assert';
 import { readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
@@ -21,7 +24,7 @@ async function put(lab: ClusterLab, keys: readonly string[], value = 'v'): Promi
   for (const key of keys) await store.put(key, value);
 }
 
-/** The archive has everything that was written so far, and a snapshot to begin with. */
+/** Waits until the archive contains a base snapshot and all writes so far. */
 async function caughtUp(lab: ClusterLab, { archiver }: RunningArchiver, target: MemoryTarget): Promise<void> {
   const { node } = await lab.leader();
   await node.whenApplied(5_000);
@@ -104,7 +107,7 @@ test('of two archivers one works; the other takes over when it has ended, and wh
     await one.stop();
     await until(() => two.archiver.state === 'archiving', 'the second to take over', WAIT_MS);
 
-    // The second no longer reaches the place, the third does.
+    // The active archiver loses access to the target, while its successor can still reach it.
     const cutOff = new MemoryTarget(target.objects);
     await two.stop();
     const three = startArchiver(cutOff, source);

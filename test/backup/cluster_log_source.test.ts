@@ -1,4 +1,7 @@
-/** The log of a cluster over its client protocol: nodes in turn, nodes of an earlier release, another cluster at the same addresses. */
+/**
+ * Tests reading a cluster's log over the client protocol: round-robin over nodes, nodes of an older release,
+ * and a different cluster at the same addresses.
+ */
 import * as assert from 'uvu/assert';
 import { ClusterLogSource } from '../../src/backup/archiver/cluster_log_source.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';

@@ -1,11 +1,11 @@
-/** What the names in an archive promise, and what a restore is given. */
+/** Tests the coverage and restore plans derived from archive object names. */
 import * as assert from 'uvu/assert';
 import { generationOf, segmentName, snapshotName } from '../../src/backup/archive/archive_format.ts';
 import { coverageOf } from '../../src/backup/archive/coverage.ts';
 import { planRestore, type RestorePoint } from '../../src/backup/archive/restore_plan.ts';
 import { test } from '../suite.ts';
 
-/** Entry N is of time 100 N and makes revision N. */
+/** Entry N has timestamp 100 * N and produces revision N. */
 const log = (first: number, last: number, number = 1): string =>
   segmentName({
     generation: generationOf(number, '7').name,

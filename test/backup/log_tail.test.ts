@@ -1,4 +1,4 @@
-/** The end of an archived log: what goes on from it, what does not, and how small segments become large ones. */
+/** Tests the tail of an archived log: which pages can extend it, and how small segments are merged. */
 import * as assert from 'uvu/assert';
 import { generationOf, segmentName } from '../../src/backup/archive/archive_format.ts';
 import { ArchivedLog } from '../../src/backup/archiver/archived_log.ts';

@@ -1,5 +1,6 @@
 /**
- * `kvorum backup` as processes, with a real object store: an archiver that is killed, another that takes over, and what the commands say.
+ * Tests `kvorum backup` processes against a real object store: failover after an archiver is killed, and
+ * command output.
  */
 // needs: weed
 // waits: for servers to start and for entries to be archived

@@ -1,4 +1,6 @@
-/** What goes before and beside an archive's objects: marks of those who restore, and the look at what a place can do. */
+/**
+ * Tests the markers that a running restore writes to an archive, and the probe of a target's capabilities.
+ */
 import * as assert from 'uvu/assert';
 import { generationOf, parseReader } from '../../src/backup/archive/archive_format.ts';
 import { markReading, READER_MARK_TTL_MS } from '../../src/backup/archive/reading_mark.ts';

@@ -1,4 +1,4 @@
-/** A wrong delete undone in a running store: from its own history, and from what an archive holds. */
+/** Tests undoing an accidental delete in a running store, from its own history and from an archive. */
 import * as assert from 'uvu/assert';
 import {
   type PrefixRestoreOptions,
@@ -30,7 +30,7 @@ async function contentOf(store: Store): Promise<Record<string, string>> {
   return content;
 }
 
-/** The same store with other transactions. */
+/** Wraps `store` and replaces its `txn` method. */
 const withTxn = (store: Store, txn: Store['txn']): Store =>
   new Proxy(store, {
     get: (target, name) => {
@@ -52,7 +52,7 @@ const optionsFor = (
   ...more,
 });
 
-/** 250 keys below app/, then all of them deleted, and some written since. */
+/** Writes 250 keys under app/, deletes them all, then writes a few more. */
 async function wronglyDeleted(store: Store): Promise<number> {
   await store.put('apple', 'outside');
   for (let from = 0; from < 250; from += 50)

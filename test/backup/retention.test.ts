@@ -1,4 +1,4 @@
-/** What may go from an archive: never what status promises, never what a restore reads. */
+/** Tests that retention never deletes an object that the reported coverage or a running restore needs. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import {
@@ -20,7 +20,7 @@ import { test } from '../suite.ts';
 const HOUR = 3_600_000;
 const START = 1_000 * HOUR;
 
-/** What an archiver may do within an hour. */
+/** The action that an archiver takes in one simulated hour. */
 type Step = 'log' | 'snapshot' | 'gap' | 'restore' | 'merge' | 'nothing';
 const step = fc.constantFrom<Step>(
   'log',
@@ -34,7 +34,9 @@ const step = fc.constantFrom<Step>(
   'nothing',
 );
 
-/** The archive after one step an hour: each log segment has three entries, of twenty minutes. */
+/**
+ * Builds an archive by running one step per hour. Each log segment has three entries, twenty minutes apart.
+ */
 function archiveOf(steps: readonly Step[]): ArchiveObject[] {
   const objects: ArchiveObject[] = [];
   let number = 1;
@@ -83,7 +85,7 @@ function archiveOf(steps: readonly Step[]): ArchiveObject[] {
   return objects;
 }
 
-/** What a restore of a moment gives: the last entry of it, or that it is refused. */
+/** Describes the outcome of a restore to `timeMs`: the last entry restored, or the rejection. */
 function restored(objects: readonly ArchiveObject[], timeMs: number | undefined): string {
   try {
     const { generation, snapshot, segments } = planRestore(coverageOf(objects.map(({ name }) => name)), {

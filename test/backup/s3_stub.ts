@@ -1,6 +1,6 @@
 /**
- * An object store for tests that is as strict as S3: signatures are checked by the rules of the specification (not by the code under test), as is the SHA-256 of each body; If-None-Match, ranges and
- * listings in pages work; faults come on demand.
+ * An S3 stub that is as strict as S3. It verifies signatures and the SHA-256 of each body independently of
+ * the code under test. It supports If-None-Match, ranges, paginated listings and fault injection.
  */
 import { createHash, createHmac } from 'node:crypto';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
@@ -11,11 +11,14 @@ export const SECRET_KEY = 'secret/with+signs=';
 
 export interface StubRequest {
   readonly method: string;
-  /** Within the bucket; empty: a listing. */
+  /** The object key within the bucket. Empty for a list request. */
   readonly key: string;
 }
 
-/** What becomes of a request: nothing special, an error before or after it took effect, or no answer at all (the connection breaks). */
+/**
+ * The fault to inject into a request: none, an error response, or a dropped connection before or after the
+ * request takes effect.
+ */
 export type Fault = 'none' | 'refuse' | 'break' | 'break after';
 
 interface StoredObject {
@@ -31,7 +34,7 @@ const escaped = (text: string): string =>
 export class S3Stub {
   readonly objects = new Map<string, StoredObject>();
   readonly requests: StubRequest[] = [];
-  /** Asked for each request that was signed properly. */
+  /** Chooses the fault for each correctly signed request. */
   fault: (request: StubRequest) => Fault = () => 'none';
   knowsConditions = true;
   pageSize = 1_000;
@@ -58,7 +61,7 @@ export class S3Stub {
       AWS_ACCESS_KEY_ID: ACCESS_KEY,
       AWS_SECRET_ACCESS_KEY: SECRET_KEY,
       AWS_ENDPOINT_URL_S3: `http://127.0.0.1:${port}`,
-      // Nothing of this machine's user.
+      // Ignore the AWS configuration of the local user.
       HOME: '/nonexistent',
     };
   }
@@ -118,7 +121,10 @@ export class S3Stub {
   }
 }
 
-/** Signature version 4, from its specification. */
+/**
+ * Verifies AWS Signature Version 4 as specified. Returns an S3 error code, or undefined if the signature is
+ * valid.
+ */
 function signatureProblem(request: IncomingMessage, url: URL, body: Buffer): string | undefined {
   const { authorization = '' } = request.headers;
   const match =

@@ -1,4 +1,7 @@
-/** SeaweedFS, an object store that speaks S3, on free loopback ports and with its data in a temporary directory. The bucket is called `bucket`. */
+/**
+ * Starts SeaweedFS, an S3-compatible object store, on free loopback ports with a temporary data directory.
+ * The bucket is named `bucket`.
+ */
 import { spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,7 +12,7 @@ import { eventually } from '../waiting.ts';
 import { ACCESS_KEY, SECRET_KEY } from './s3_stub.ts';
 
 export interface Seaweed {
-  /** What `kvorum backup` needs to reach it. */
+  /** The environment variables that `kvorum backup` needs to connect. */
   readonly env: Readonly<Record<string, string>>;
   stop(): Promise<void>;
 }

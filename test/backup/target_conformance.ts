@@ -1,4 +1,4 @@
-/** What every place for an archive must do, whatever it is made of. */
+/** Conformance checks that every `ArchiveTarget` implementation must pass. */
 import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { bytes, text } from '../bytes.ts';

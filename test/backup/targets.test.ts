@@ -1,4 +1,4 @@
-/** Places for archives: a directory, and an object store that is as strict as S3. */
+/** Tests the archive targets: a local directory, and S3 against a strict stub. */
 import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -16,7 +16,7 @@ import { checkTarget, namesIn } from './target_conformance.ts';
 
 const bytes = Buffer.from('content');
 
-/** Pauses between attempts pass at once; time-outs of attempts stay what they are. */
+/** Returns ports that skip retry backoffs but keep request timeouts. */
 const hurried = (): Ports => {
   const ports = realPorts();
   const { after } = ports.timers;

@@ -1,4 +1,6 @@
-/** Bars are judged from the results of one run, and only when that run measured both sides. */
+/**
+ * Tests that a performance target is evaluated from a single run, and only if that run measured both sides.
+ */
 
 import * as assert from 'uvu/assert';
 import { BARS, type Bar, evaluateBar } from '../../bench/bars.ts';

@@ -1,4 +1,4 @@
-/** Two versions differ only where all of their rounds say so. */
+/** Tests that the benchmark comparison reports a difference between two versions only if all rounds agree. */
 import * as assert from 'uvu/assert';
 import { compareRounds } from '../../bench/compare.ts';
 import { test } from '../suite.ts';

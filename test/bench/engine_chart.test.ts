@@ -1,4 +1,4 @@
-/** The chart is well-formed whatever the rows hold, and its bars stand where their values say. */
+/** Tests that the chart is well-formed XML for any input and that bar lengths match the values. */
 
 import * as assert from 'uvu/assert';
 import { drawChart, escapeXml, LogScale, shortNumber } from '../../bench/engine/chart.ts';

@@ -1,4 +1,7 @@
-/** Keys and values of the engine benchmark are the same in every process, distinct, and every read can be checked. */
+/**
+ * Tests that the engine benchmark's keys and values are deterministic and distinct, and that every read can
+ * be verified.
+ */
 
 import * as assert from 'uvu/assert';
 import { Dataset, KEY_BYTES, type KeyKind, KeySet, makeEngineValues } from '../../bench/engine/data.ts';

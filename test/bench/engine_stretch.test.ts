@@ -1,4 +1,7 @@
-/** Stretches end where their limit says, for every kind of operation, and rows are their medians. */
+/**
+ * Tests that a measurement interval stops at its limit for every kind of operation, and that result rows
+ * report medians.
+ */
 
 import * as assert from 'uvu/assert';
 import { overlapMs } from '../../bench/engine/gc.ts';

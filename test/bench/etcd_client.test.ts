@@ -1,4 +1,7 @@
-/** The hand-written etcd client: its encoding, and what it makes of good and bad answers of a gRPC server. */
+/**
+ * Tests the benchmark's minimal etcd client: message encoding, and handling of valid and invalid gRPC
+ * responses.
+ */
 import { createServer, type Http2Server, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,4 @@
-/** The histogram's percentiles are those of the samples, within its promised 1.6 %. */
+/** Tests that histogram percentiles are within 1.6 % of the exact sample percentiles. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { LatencyHistogram, median } from '../../bench/latency.ts';

@@ -1,7 +1,7 @@
-/** Whether a text is XML: for charts that are made of names and numbers from elsewhere. */
+/** Checks that generated charts, which embed arbitrary names and numbers, are well-formed XML. */
 import * as assert from 'uvu/assert';
 
-/** Fails unless every element is closed in the order in which it was opened, and no stray `<` or `&` is left. */
+/** Asserts that all elements are properly nested and closed, and that no unescaped `<` or `&` remains. */
 export function assertWellFormed(xml: string): void {
   const open: string[] = [];
   const rest = xml.replaceAll(

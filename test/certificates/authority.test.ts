@@ -1,4 +1,4 @@
-/** Certificates and revocation lists as openssl judges them, and the names in them. */
+/** Verifies generated certificates and revocation lists with openssl, and checks the names they contain. */
 import { spawnSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -85,7 +85,7 @@ test('an authority that openssl made issues certificates, too', () => {
   const made = issueCertificate({ certificatePem, keyPem }, { commonName: 'ann', usage: 'client', nowMs });
   writeFileSync(join(directory, 'of-own.pem'), made.certificatePem);
   assert.is(openssl(...STRICT, 'own.pem', 'of-own.pem'), 'of-own.pem: OK\n');
-  // It ends with its authority.
+  // The certificate expires no later than its CA.
   assert.is(new X509Certificate(made.certificatePem).validTo, new X509Certificate(certificatePem).validTo);
   const swapped = { certificatePem, keyPem: ca.keyPem };
   const issue = (authority: typeof swapped) => () =>

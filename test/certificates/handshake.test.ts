@@ -1,4 +1,7 @@
-/** TLS 1.3 with certificates of the authority: who is let in, and how an authority is replaced without a pause. */
+/**
+ * Tests TLS 1.3 handshakes with generated certificates: which clients are accepted, and CA rotation without
+ * downtime.
+ */
 import type { AddressInfo } from 'node:net';
 import { connect, createServer, type SecureContextOptions, type TLSSocket, type TlsOptions } from 'node:tls';
 import * as assert from 'uvu/assert';
@@ -17,7 +20,7 @@ test.after(() => certificates.remove());
 
 const pair = ({ certificatePem, keyPem }: CertificateAndKey) => ({ cert: certificatePem, key: keyPem });
 
-/** What the server makes of a client: its name, or why it is refused. */
+/** Performs a handshake. Returns the client's common name, or the reason for the rejection. */
 async function met(
   server: TlsOptions,
   from: SecureContextOptions,
@@ -26,7 +29,7 @@ async function met(
   const listener = createServer({
     minVersion: 'TLSv1.3',
     requestCert: true,
-    // So that the server can say why: else it only ends the connection.
+    // Lets the server report the verification error instead of just closing the connection.
     rejectUnauthorized: false,
     ...server,
   });
@@ -44,7 +47,7 @@ async function met(
   const refused = new Promise<string | undefined>((resolve) =>
     socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code)),
   );
-  // What the client refuses the server hears of as an error, too: the client's reason says more.
+  // If the client rejects the handshake, the server also sees an error, but the client's is more specific.
   const answer = await Promise.race([judged, refused]);
   socket.destroy();
   await new Promise((resolve) => listener.close(resolve));
@@ -86,7 +89,7 @@ test('while an authority is replaced both are trusted, each with a list of its o
   assert.is(await met(both, from(client)), 'ann');
   assert.is(await met(both, from(later)), 'eve');
   assert.is(await met(both, from(revoked)), 'CERT_REVOKED');
-  // Node reads only the first list of a text, and without a list of their authority all are refused.
+  // Node reads only the first CRL in a PEM string, and rejects every certificate whose CA has no CRL.
   assert.is(await met({ ...both, crl: lists }, from(later)), 'UNABLE_TO_GET_CRL');
 });
 

@@ -1,6 +1,7 @@
 /**
- * A few rounds of chaos in the size of a continuous build: real processes, real sockets, real disks. KVORUM_CHAOS_ROUNDS, KVORUM_CHAOS_SECONDS and KVORUM_CHAOS_SEED change
- * the size; by default the seed is the same always, so that the plans are.
+ * Runs a CI-sized chaos test with real processes, sockets and disks. KVORUM_CHAOS_ROUNDS,
+ * KVORUM_CHAOS_SECONDS and KVORUM_CHAOS_SEED override the defaults. The default seed is fixed, so the fault
+ * plans are reproducible.
  */
 // needs: nats-server
 import { spawn, spawnSync } from 'node:child_process';
@@ -48,7 +49,7 @@ function processes(): string[] {
       try {
         return [readFileSync(`/proc/${pid}/cmdline`, 'utf8')];
       } catch {
-        // It has ended meanwhile.
+        // The process has already exited.
         return [];
       }
     });

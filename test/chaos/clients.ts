@@ -1,11 +1,13 @@
 /**
- * The clients of a round: real stores made by `connect`, each in a loop of its own, doing what is drawn and recording what they are told.
+ * The client workload of a chaos round. Each client is a real `connect` store that runs random operations in
+ * a loop and records the results.
  *
- *   r/N      registers: get, put, delete, compare-and-set, of several clients at once; a key is given up after MAX_OPERATIONS or MAX_UNKNOWN unknown outcomes
- *   g/N/abc  groups of three keys that are only ever written together, by transactions that compare and by batches
- *   a/C/N    written once, by one client: what was acknowledged must be there for ever
- *   t/N      keys with a time to live
- *   f/N      volume: larger values, so that logs are cut and tables are made
+ *   r/N      registers shared by all clients: get, put, delete, compare-and-set; a key is retired
+ *            after MAX_OPERATIONS operations or MAX_UNKNOWN unknown outcomes
+ *   g/N/abc  groups of three keys, always written together by conditional transactions or batches
+ *   a/C/N    written once by one client; an acknowledged write must never be lost
+ *   t/N      keys with a TTL
+ *   f/N      larger filler values that force log truncation and table flushes
  */
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { Level, OperationRecord, Step } from '../../src/history/events/observations.ts';
@@ -31,7 +33,7 @@ interface Register {
   lastSeen: string | undefined;
 }
 
-/** What all clients of a round share. */
+/** Runs the clients of a round and holds their shared state. */
 export class Workload {
   readonly recorder: Recorder;
   readonly names: readonly string[];
@@ -62,18 +64,18 @@ export class Workload {
     this.#done.catch(() => undefined);
   }
 
-  /** How many calls of each client have succeeded. */
+  /** The number of successful calls per client. */
   get successes(): readonly number[] {
     return this.#successes;
   }
 
-  /** No new calls; resolves when all have ended. */
+  /** Stops issuing calls and waits for those in flight. */
   async stop(): Promise<void> {
     this.#running = false;
     await this.#done;
   }
 
-  /** Reads every register once more: what was acknowledged must show. */
+  /** Reads every register a final time, so that a lost acknowledged write shows in the history. */
   async readAll(): Promise<void> {
     for (let number = 1; number <= this.#registersMade; number++)
       await this.#get(0, `r/${number}`, 'linearizable', 0, LAST_LIMIT_MS);
@@ -136,7 +138,7 @@ export class Workload {
     else await this.#touch(client, key, 300 + random.below(MAX_TTL_MS - 300));
   }
 
-  /** Reads that promise less, or of the past. */
+  /** Reads at a random consistency level, sometimes at a past revision. */
   async #readBehind(client: number): Promise<void> {
     const random = this.#random;
     const key = random.chance(0.7) ? `r/${1 + random.below(this.#registersMade)}` : `f/${random.below(60)}`;
@@ -289,7 +291,7 @@ export class Workload {
   }
 }
 
-/** The whole of a value, from its name. */
+/** Rebuilds a full value from its name, which encodes the length. */
 function padded(name: string): string {
   return name.padEnd(Number(name.split('/')[1]), '.');
 }

@@ -1,8 +1,11 @@
 /**
- * The servers of a round: real processes, started, killed, paused, added and removed, and watched all the time.
+ * Starts, kills, pauses, adds, removes and monitors the server processes of a chaos round.
  *
- * Invariants: a process that ends without having been told to is a failure, with its last words; what a server prints that is no line of its log is one too, and so is
- * a line at level error, and memory above MAX_RSS_BYTES; every process is written down (resources.ts) before anybody could lose it.
+ * Invariants:
+ * - An unexpected exit fails the round and is reported with the last lines of stderr.
+ * - Output that is not a log line, an error-level log line, or memory use above `MAX_RSS_BYTES` also fails
+ *   the round.
+ * - Every process is recorded (resources.ts) before it can be leaked.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -25,7 +28,7 @@ const SHIFTED_CLOCK = fileURLToPath(new URL('./shifted_clock.js', import.meta.ur
 export const MAX_RSS_BYTES = 700 * 1024 * 1024;
 const RSS_EVERY_MS = 400;
 const PAGE_BYTES = 4096;
-/** What servers say, loudly and rightly, when they are treated so. */
+/** Error messages that the injected faults legitimately cause. */
 const EXPECTED = [
   'kvorum: this node was removed from its cluster',
   'the disk is full: no writes until there is room',
@@ -36,17 +39,17 @@ const JOIN_ATTEMPTS = 6;
 
 export type MemberState = 'new' | 'joining' | 'up' | 'paused' | 'down' | 'removed';
 
-/** A node of the cluster, through all lives of its process. */
+/** A cluster node, tracked across process restarts. */
 export class Member {
   readonly slot: number;
   readonly dataDirectory: string;
   readonly clockFile: string;
   readonly addresses: Addresses;
   readonly smallDisk: boolean;
-  /** 0 until it is known. */
+  /** The node ID, or 0 until it is known. */
   id = 0;
   state: MemberState = 'new';
-  /** Somebody asked for its removal; it may come true. */
+  /** True once removal was requested. The removal may or may not take effect. */
   removalAsked = false;
   command: Command | undefined;
   lives = 0;
@@ -69,7 +72,7 @@ export class Member {
     return this.state === 'up' || this.state === 'paused';
   }
 
-  /** Everything that its processes printed on standard error. */
+  /** The node's stderr output across all restarts. */
   get log(): string {
     return [...this.logs, this.command?.stderr ?? ''].join('');
   }
@@ -80,19 +83,19 @@ export interface ClusterOptions {
   readonly network: Network;
   readonly config: ConfigInput;
   readonly nodes: number;
-  /** Slots whose data lies on a small file system. */
+  /** Slots whose data directory is on a small file system. */
   readonly smallDisks: ReadonlySet<number>;
-  /** For TLS between the nodes; undefined: they connect without. */
+  /** Certificates for peer TLS, or undefined for plaintext connections. */
   readonly certificates: PeerCertificates | undefined;
   readonly note: (text: string) => void;
-  /** The time of the round's records. */
+  /** The clock that timestamps the round's records. */
   readonly now: () => number;
 }
 
 export class Cluster {
   readonly members: Member[] = [];
   readonly failures: string[] = [];
-  /** When wall clocks were shifted. */
+  /** The time and offset of each wall-clock shift. */
   readonly shifts: { readonly atMs: number; readonly offsetMs: number }[] = [];
   readonly admin: AdminClient;
   #founders = '';
@@ -110,7 +113,7 @@ export class Cluster {
     this.#rssTimer = setInterval(() => this.#lookAtMemory(), RSS_EVERY_MS);
   }
 
-  /** Starts the founders and waits until one leads. */
+  /** Starts the initial members and waits for a leader. */
   static async start(options: ClusterOptions): Promise<Cluster> {
     const members: Member[] = [];
     for (let slot = 1; slot <= options.nodes; slot++) {
@@ -128,12 +131,12 @@ export class Cluster {
       return cluster;
     } catch (error) {
       await cluster.close();
-      // A node that did not start is why nobody leads.
+      // Include startup failures, which explain why there is no leader.
       throw new Error([...cluster.failures, String(error)].join('\n'), { cause: error });
     }
   }
 
-  /** Members whose process runs and that nobody asked to leave. */
+  /** Members whose process is running. */
   get running(): Member[] {
     return this.members.filter((member) => member.running);
   }
@@ -184,14 +187,14 @@ export class Cluster {
       return;
     }
     listening.catch(() => undefined);
-    // Killed by the next fault already, or removed while it was down, and told so at once.
+    // Not a failure: another fault killed the node, or it was removed while down and exited on learning that.
     if (member.command !== command || !this.#isOf(member, 'up', 'joining')) return;
     throw new Error(
       `node ${member.id} ended with status ${first.status} instead of starting: ${lastWords(first.stderr)}`,
     );
   }
 
-  /** Ends a process the hard way; the machine, and so what was written, lives on. */
+  /** Sends SIGKILL. The OS keeps running, so unsynced writes survive. */
   async kill(member: Member): Promise<void> {
     if (!member.running || member.command === undefined) return;
     member.state = 'down';
@@ -199,7 +202,7 @@ export class Cluster {
     await member.command.ended;
   }
 
-  /** Ends a process in good order. */
+  /** Stops a process gracefully with SIGTERM. */
   async stop(member: Member): Promise<void> {
     const { command } = member;
     if (!member.running || command === undefined) return;
@@ -235,7 +238,10 @@ export class Cluster {
     writeFileSync(member.clockFile, String(offsetMs));
   }
 
-  /** Starts another node that joins; gives up, without a trace of a failure, when the cluster can't take it at this time. */
+  /**
+   * Starts a new node and joins it to the cluster. Gives up without recording a failure if the cluster cannot
+   * accept it now.
+   */
   async add(stopping: () => boolean): Promise<void> {
     const slot = Math.max(...this.members.map((member) => member.slot)) + 1;
     const member: Member = await placed(this.#options, slot, () => member.end);
@@ -250,7 +256,7 @@ export class Cluster {
         this.#options.note(`slot ${slot} did not join through ${through.id}: ${lastWords(String(error))}`);
         member.command?.child.kill('SIGKILL');
         await member.command?.ended;
-        // What a command that can't join prints is for its user, not for a log.
+        // Discard the output of the failed join. It is a CLI message and would fail the log check.
         member.command = undefined;
         member.state = 'new';
       }
@@ -263,7 +269,7 @@ export class Cluster {
     await this.admin.memberRemove(member.id, { timeoutMs: 5_000 });
   }
 
-  /** The member that leads, as the cluster says. */
+  /** Waits until the cluster reports a leader and returns that member. */
   async leader(limitMs: number): Promise<Member> {
     return eventually(
       'a leader',
@@ -279,7 +285,7 @@ export class Cluster {
     return this.admin.members({ timeoutMs: 3_000 });
   }
 
-  /** Asks one node itself. */
+  /** Runs a callback with a direct connection to one node. */
   async direct<T>(member: Member, ask: (node: DirectNode) => Promise<T>): Promise<T> {
     const node = await DirectNode.connect(member.addresses.clientListen);
     try {
@@ -293,7 +299,7 @@ export class Cluster {
     return this.direct(member, (node) => node.status());
   }
 
-  /** Lifts everything that was done to single nodes. */
+  /** Clears all node faults: frees disk space, resets clocks, and resumes or restarts processes. */
   async heal(): Promise<void> {
     for (const member of this.members) {
       if (member.smallDisk) makeRoom(member.dataDirectory);
@@ -304,7 +310,7 @@ export class Cluster {
     await Promise.all(down.map((member) => this.startMember(member)));
   }
 
-  /** What servers printed that they should not have. */
+  /** Records a failure for each unexpected line in the server logs. */
   checkLogs(): void {
     for (const member of this.members) {
       for (const line of member.log.split('\n')) {
@@ -343,7 +349,7 @@ export class Cluster {
         rssBytes =
           Number(readFileSync(`/proc/${member.command.pid}/statm`, 'utf8').split(' ')[1]) * PAGE_BYTES;
       } catch {
-        // It is just ending, or this system has no /proc.
+        // The process is exiting, or this system has no /proc.
         continue;
       }
       if (rssBytes <= member.maxRssBytes) continue;
@@ -364,7 +370,7 @@ async function placed(options: ClusterOptions, slot: number, name: () => string)
   return member;
 }
 
-/** What is wrong with a line on a server's standard error; undefined when nothing is. */
+/** Describes the problem with a line of server stderr, or returns undefined if the line is acceptable. */
 export function problemOfLine(line: string): string | undefined {
   if (line === '' || EXPECTED.some((text) => line.includes(text))) return undefined;
   let entry: { level?: unknown; msg?: unknown };
@@ -380,7 +386,7 @@ function lastWords(text: string): string {
   return text.trim().split('\n').slice(-6).join('\n').slice(-1_500);
 }
 
-/** Whether an error of the cluster's own is one that faults explain. */
+/** Returns true for a `KvError` that injected faults can cause. */
 export function isPassing(error: unknown): boolean {
   return (
     error instanceof KvError &&

@@ -1,7 +1,8 @@
 /**
- * Who dials over TLS: nothing that a proxy can read names the node, so the process at the other end of the connection is looked up, and its command line tells which node it is.
+ * Identifies the node that opened a TLS connection. The proxy cannot read the encrypted hello, so it finds
+ * the process that owns the socket and reads its command line.
  *
- * Only for children of this process, on Linux.
+ * Works only on Linux, for children of this process.
  */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import type { Socket } from 'node:net';
@@ -10,7 +11,9 @@ const FLAG = '--peer-listen';
 const LOCAL_ADDRESS = 1;
 const INODE = 9;
 
-/** Where the dialing node listens for peers; undefined: it has ended, or is no child of this process. */
+/**
+ * Returns the dialing node's peer listen address, or undefined if its process has exited or is not our child.
+ */
 export function listenAddressOfDialer(socket: Socket): string | undefined {
   const port = (socket.remotePort ?? 0).toString(16).toUpperCase().padStart(4, '0');
   const host = hexOf(socket.remoteAddress ?? '');
@@ -27,7 +30,7 @@ export function listenAddressOfDialer(socket: Socket): string | undefined {
   return words[words.indexOf(FLAG) + 1];
 }
 
-/** As the kernel shows an IPv4 address: its bytes in reverse. */
+/** Formats an IPv4 address as in /proc/net/tcp: hexadecimal, with the bytes reversed. */
 function hexOf(address: string): string {
   const bytes = address.replace('::ffff:', '').split('.').map(Number);
   return Buffer.from(bytes.reverse()).toString('hex').toUpperCase();
@@ -38,7 +41,7 @@ function holds(pid: string, link: string): boolean {
   try {
     return readdirSync(directory).some((name) => linkOf(`${directory}/${name}`) === link);
   } catch {
-    // The process has ended meanwhile.
+    // The process has already exited.
     return false;
   }
 }
@@ -47,7 +50,7 @@ function linkOf(path: string): string | undefined {
   try {
     return readlinkSync(path);
   } catch {
-    // The file was closed meanwhile.
+    // The descriptor is already closed.
     return undefined;
   }
 }

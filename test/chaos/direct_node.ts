@@ -1,6 +1,6 @@
 /**
- * One node, asked directly: its status, all it holds, all events it keeps. A client of the product would ask whichever node is near; here it is this one's own account that
- * counts.
+ * Reads the status, keys and event history of one specific node. The regular client chooses a node itself, so
+ * it cannot check an individual replica.
  */
 import { openConnection, type TcpConnection } from '../../src/client/cluster/tcp_connection.ts';
 import { KvError } from '../../src/errors.ts';
@@ -16,11 +16,11 @@ import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 const ATTEMPT_MS = 3_000;
 const PAGE_KEYS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
-/** All user keys: from the empty one to the next space. */
+/** The bounds of the user key space. */
 const FIRST_KEY = Uint8Array.of(1);
 const PAST_LAST_KEY = Uint8Array.of(2);
 
-/** A key as a node holds it. */
+/** A key-value entry as stored on one node. */
 export interface HeldEntry {
   readonly key: string;
   readonly value: string;
@@ -99,7 +99,7 @@ export class DirectNode {
     }
   }
 
-  /** Every event from one revision up to and including another. */
+  /** Returns all events from `fromRevision` to `toRevision`, inclusive. */
   async events(fromRevision: number, toRevision: number): Promise<HeldEvent[]> {
     const events: HeldEvent[] = [];
     if (fromRevision > toRevision) return events;

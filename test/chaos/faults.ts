@@ -1,8 +1,10 @@
 /**
- * Carries a plan out on a running cluster: every step at its time, and lifted after its length.
+ * Executes a fault plan on a running cluster. Each fault starts at its scheduled time and is cleared after
+ * its duration.
  *
- * A step finds its nodes at the moment it falls due. One that makes no sense then (nobody leads, too few nodes to remove one) does nothing and says so. What a step
- * does to the network is laid over what others do: the last one to set a link wins, and the end of any step on a link heals it.
+ * A step resolves its target nodes when it starts. If it does not apply (no leader, or too few nodes to
+ * remove one), it is skipped and logged. Network faults can overlap: the last fault set on a link wins, and
+ * the end of any of them heals the link.
  */
 import { KvError } from '../../src/errors.ts';
 import { type Cluster, isPassing, type Member } from './cluster.ts';
@@ -34,7 +36,7 @@ export class Faults {
     this.#options = options;
   }
 
-  /** Carries out all steps; resolves when the last has been lifted. */
+  /** Runs all steps. Resolves when the last fault has been cleared. */
   async run(): Promise<void> {
     const beganMs = performance.now();
     await Promise.all(
@@ -53,7 +55,7 @@ export class Faults {
     );
   }
 
-  /** Steps that have not begun never will; those under way are lifted at once. */
+  /** Cancels the steps that have not started and clears active faults immediately. */
   stop(): void {
     this.#stopping = true;
     for (const wake of this.#wake.splice(0)) wake();
@@ -107,7 +109,7 @@ export class Faults {
     }
   }
 
-  /** The member that a target means now. */
+  /** Resolves a target to a currently running member. */
   async #find(target: Target): Promise<Member | undefined> {
     const { cluster } = this.#options;
     const { running } = cluster;
@@ -175,7 +177,7 @@ export class Faults {
     return true;
   }
 
-  /** One member after another, as an operator would do it. */
+  /** Switches the peer transport one member at a time, as an operator would. */
   async #moveWay(to: PeerWays): Promise<boolean> {
     const { cluster } = this.#options;
     const members = cluster.members.filter(({ id, addresses }) => id !== 0 && addresses.nats !== undefined);

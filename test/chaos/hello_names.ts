@@ -1,8 +1,8 @@
 /**
- * Who dials: the name of the dialing end, read from the first frame on a connection.
+ * Identifies the dialer of a connection from its hello frame.
  *
- * A node's peers all dial the one address that it advertises, so the proxy in front of it learns only here on whose behalf it passes bytes. The same goes for
- * clients, which give their name.
+ * All peers dial a node's single advertised address, so only the hello tells the proxy whose traffic it
+ * forwards. Clients also send their name in the hello.
  */
 
 import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
@@ -11,10 +11,13 @@ import { readHello } from '../../src/wire/client/client_codec.ts';
 import { FrameReader, MAX_HELLO_BYTES } from '../../src/wire/client/client_frames.ts';
 import { decodeHello } from '../../transports/peer_handshake.ts';
 
-/** Takes the bytes so far; gives the dialer's name, or undefined while the first frame is not there yet. Throws when it is no hello. */
+/**
+ * Parses the bytes received so far. Returns the dialer's name, or undefined if the first frame is incomplete.
+ * Throws if the frame is not a hello.
+ */
 export type NameReader = (bytes: Uint8Array) => string | undefined;
 
-/** The end of a link that a node is. */
+/** Returns the name of a node as a link endpoint. */
 export function nodeEnd(id: number): string {
   return `node-${id}`;
 }

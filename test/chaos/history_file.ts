@@ -1,8 +1,9 @@
 /**
- * A round's operations as histories in JSON lines, as `kvorum check-history` reads them: those on single keys (`--model kv`), and transactions (`--model txn`); one line for each
- * beginning and end, in the order of time.
+ * Converts a round's operations to JSON Lines histories for `kvorum check-history`: single-key operations
+ * (`--model kv`) and transactions (`--model txn`). Each invocation and completion is one line, in time order.
  *
- * A client that has several calls under way counts as several processes; after an operation of unknown outcome its process begins no other.
+ * A client with concurrent calls counts as several processes. A process is not reused after an operation with
+ * an unknown outcome.
  */
 import { type OperationRecord, takenSteps } from '../../src/history/events/observations.ts';
 
@@ -17,7 +18,10 @@ interface Line {
   readonly time: number;
 }
 
-/** Whether an operation belongs into a history of single keys: reads at any other level or revision say nothing about now. */
+/**
+ * Returns whether an operation belongs in the single-key history. Non-linearizable and historical reads are
+ * excluded because they need not see the current value.
+ */
 export function isSingleKey({ kind, steps, level, atRevision }: OperationRecord): boolean {
   if (kind === 'get') return level === 'linearizable' && atRevision === 0;
   if (kind === 'put' || kind === 'delete')
@@ -25,7 +29,10 @@ export function isSingleKey({ kind, steps, level, atRevision }: OperationRecord)
   return false;
 }
 
-/** A compare-and-set as the register clients make it: one comparison of a value (or of absence), one put of the same key. */
+/**
+ * Recognizes a register compare-and-set: one comparison of a key's value or absence, and one put of the same
+ * key.
+ */
 export function casOf(
   operation: OperationRecord,
 ): { key: string; from: string | null; to: string } | undefined {
@@ -38,7 +45,10 @@ export function casOf(
   return undefined;
 }
 
-/** The lines for the keys that `wanted` takes. Every operation on such a key must be one that a history of single keys can tell. */
+/**
+ * Returns the history lines for the keys that `wanted` accepts.
+ * REQUIRES: every operation on those keys can be expressed in a single-key history.
+ */
 export function historyLines(
   operations: readonly OperationRecord[],
   wanted: (key: string) => boolean,
@@ -55,7 +65,10 @@ export function historyLines(
 
 type Micro = readonly ['r' | 'w', string, string | null];
 
-/** Transactions and batches whose keys `wanted` takes, as reads and writes of registers. */
+/**
+ * Returns history lines for the transactions and batches on keys that `wanted` accepts, as register reads and
+ * writes.
+ */
 export function transactionLines(
   operations: readonly OperationRecord[],
   wanted: (key: string) => boolean,

@@ -1,7 +1,9 @@
 /**
- * The judgement of a round: what clients and watchers were told, held against each other and against what the nodes hold in the end.
+ * Verifies a round by checking client and watcher observations against each other and against the final
+ * cluster state.
  *
- * Every check gives sentences that name keys and revisions; an empty list is a sound round.
+ * Each check returns messages that name the keys and revisions involved. An empty list means that the round
+ * passed.
  */
 import { join } from 'node:path';
 import { ClockBounds } from '../../src/history/events/clock_bounds.ts';
@@ -18,31 +20,34 @@ import type { HeldEntry, HeldEvent } from './direct_node.ts';
 export interface Evidence {
   readonly operations: readonly OperationRecord[];
   readonly watchers: readonly WatcherRecord[];
-  /** Of the settled cluster, as all its nodes agree. */
+  /** The final state, on which all nodes agree. */
   readonly settled: {
     readonly fromRevision: number;
     readonly toRevision: number;
     readonly events: readonly HeldEvent[];
     readonly entries: readonly HeldEntry[];
   };
-  /** When wall clocks of nodes were shifted, in the time of the operations, and by how much. */
+  /** The wall-clock shifts applied to nodes. `atMs` uses the same clock as the operation records. */
   readonly shifts: readonly { readonly atMs: number; readonly offsetMs: number }[];
-  /** The name of a value as a node holds it. */
+  /** Returns the short name of a stored value. */
   readonly nameOf: (value: string) => string;
 }
 
 const MOST_FINDINGS = 20;
-/** How far this process's time, wall clock at its beginning and monotonic from there, may be off the wall clock. */
+/**
+ * The allowed drift between the wall clock and the recorder's clock, which starts at wall time and advances
+ * monotonically.
+ */
 const CLOCK_TOLERANCE_MS = 5;
 
-/** Files of a round and the models by which they are judged. */
+/** The history files of a round and the model that checks each. */
 export const HISTORY_FILES = [
   { file: 'registers.jsonl', model: 'kv' },
   { file: 'transactions.jsonl', model: 'txn' },
 ] as const;
 const CHECK_SECONDS = 60;
 
-/** The histories that a round wrote down, judged as anybody would judge them: by `kvorum check-history`. */
+/** Runs `kvorum check-history` on the round's history files and returns the findings. */
 export async function judgeHistories(directory: string): Promise<string[]> {
   const findings: string[] = [];
   for (const { file, model } of HISTORY_FILES) {
@@ -79,7 +84,10 @@ export function judge(evidence: Evidence): string[] {
   return findings.slice(0, MOST_FINDINGS);
 }
 
-/** Times to live by what the clocks of the nodes may have shown. A shift may hold for longer than the file said: a paused node reads it late. */
+/**
+ * Checks TTL expiry against the possible readings of the nodes' clocks. A shift can outlast its schedule
+ * because a paused node reads the clock file late.
+ */
 function checkTimes({ operations, watchers, shifts }: Evidence, history: EventHistory): readonly Violation[] {
   const settings = shifts.map(({ atMs, offsetMs }, number) => ({
     node: `shift ${number}`,
@@ -88,13 +96,13 @@ function checkTimes({ operations, watchers, shifts }: Evidence, history: EventHi
     rate: 1,
   }));
   const clocks = new ClockBounds(['right', ...settings.map(({ node }) => node)], settings);
-  // Late is judged when the cluster has come to rest (settle.ts): until then it is disturbed all along.
+  // Treat the whole round as disturbed. settle.ts checks for late expiry after the cluster has recovered.
   const disturbances = [{ fromMs: 0, toMs: Number.POSITIVE_INFINITY }];
   const options = { clocks, graceMs: 0, disturbances, toleranceMs: CLOCK_TOLERANCE_MS };
   return checkTtlPeriods(keyTtlPeriods(operations, watchers, history), options);
 }
 
-/** What was acknowledged for good is there for good. */
+/** Checks that the final state contains every acknowledged write to a write-once key. */
 function checkKept({ operations, settled, nameOf }: Evidence): string[] {
   const findings: string[] = [];
   const live = new Map(settled.entries.map((entry) => [entry.key, nameOf(entry.value)]));

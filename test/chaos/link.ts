@@ -1,19 +1,26 @@
 /**
- * One direction of one proxied connection: what becomes of the bytes between the two ends.
+ * Forwards one direction of a proxied connection and applies link faults to it.
  *
- * Invariants: bytes leave in the order in which they came, or not at all; after bytes were swallowed nothing more passes on this connection (a stream with a hole in
- * it would be something that no network makes); the end of a connection travels like its bytes: a silent link does not tell of it. What waits is
- * bounded: past MAX_QUEUED_BYTES the sending end is not read any more, and its own window fills.
+ * Invariants:
+ * - Bytes are delivered in order or not at all.
+ * - Once bytes are dropped, the connection delivers nothing more, because TCP never delivers a stream with a
+ *   gap.
+ * - A close is subject to the same fault as data, so a silent link does not propagate it.
+ * - The queue is bounded. Above `MAX_QUEUED_BYTES`, the proxy stops reading and TCP backpressure blocks the
+ *   sender.
  */
 import type { Socket } from 'node:net';
 
-/** What a link does to the bytes on it; undefined: nothing. */
+/** A fault on a directed link. A healthy link has none (undefined). */
 export type LinkFault =
-  /** Connections are reset, new ones at once as well. */
+  /** Resets existing connections, and new ones as soon as they open. */
   | { readonly kind: 'cut' }
-  /** Half-open: bytes are swallowed, connections stay; when the fault ends, connections that lost something are reset. */
+  /**
+   * Half-open: drops bytes but keeps connections open. Connections that lost data are reset when the fault
+   * ends.
+   */
   | { readonly kind: 'silent' }
-  /** Half-open as well, but what was held arrives when the fault ends. */
+  /** Half-open: buffers bytes and delivers them when the fault ends. */
   | { readonly kind: 'held' }
   | { readonly kind: 'delayed'; readonly delayMs: number; readonly jitterMs: number }
   | { readonly kind: 'throttled'; readonly bytesPerSecond: number };
@@ -32,7 +39,10 @@ export interface LinkCounts {
   resets: number;
 }
 
-/** Ends a connection by RST alone: `resetAndDestroy` sends a FIN before it when the socket can still be written, and the other end may take that for a good end. */
+/**
+ * Closes a connection with RST only. On a writable socket, `resetAndDestroy` sends a FIN first, which the
+ * peer may mistake for a clean close.
+ */
 export function abort(socket: Socket): void {
   socket.destroySoon = () => socket.destroy();
   socket.resetAndDestroy();
@@ -52,7 +62,7 @@ export class Lane {
   #closed = false;
   #keeping = false;
 
-  /** Takes what `from` has to say and passes it to `to` as the fault of the moment allows. */
+  /** Forwards data from `from` to `to`, subject to the current fault. */
   constructor(
     from: Socket,
     to: Socket,
@@ -73,12 +83,12 @@ export class Lane {
     });
   }
 
-  /** Takes bytes as if `from` had sent them just now. */
+  /** Queues bytes as if `from` had just sent them. */
   push(bytes: Uint8Array): void {
     this.#add({ what: 'bytes', bytes, dueMs: this.#due(bytes.length) });
   }
 
-  /** The fault of this link has changed. */
+  /** Applies a changed link fault: resets the connection or reschedules its queued data. */
   faultChanged(): void {
     if (this.#closed) return;
     const fault = this.#fault();
@@ -94,7 +104,9 @@ export class Lane {
     this.#deliver();
   }
 
-  /** Holds what this connection alone carries, whatever its link does; delivers it, late, when told to let go. */
+  /**
+   * Buffers this connection's data regardless of the link fault. Passing false delivers the buffered data.
+   */
   keep(keeping: boolean): void {
     this.#keeping = keeping;
     if (!keeping) this.#deliver();
@@ -109,7 +121,7 @@ export class Lane {
     abort(this.#to);
   }
 
-  /** Delivers nothing more. */
+  /** Discards queued data and stops forwarding. */
   forget(): void {
     this.#closed = true;
     clearTimeout(this.#timer);

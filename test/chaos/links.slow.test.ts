@@ -1,4 +1,7 @@
-/** Each fault of a link bites: what a cut, a silence, a hold, a delay, a throttle and an overtaking do to bytes and connections. */
+/**
+ * Tests the effect of each link fault on data and connections: cut, silent, held, delayed, throttled and
+ * overtake.
+ */
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import * as assert from 'uvu/assert';
@@ -13,10 +16,10 @@ import { clientName, peerName } from './hello_names.ts';
 import type { LinkFault } from './link.ts';
 import { Links } from './links.ts';
 
-/** A listening end that keeps what each of its connections brought. */
+/** A TCP server that records the data received on each connection. */
 class Listener {
   readonly connections: { socket: Socket; text: string; error: string | undefined; ended: boolean }[] = [];
-  /** All that came, in the order in which it came. */
+  /** The data from all connections, in arrival order. */
   text = '';
   readonly server: Server;
 
@@ -85,7 +88,7 @@ async function withLab(run: (lab: Lab) => Promise<void>): Promise<void> {
           dialer.error = error.code;
         });
         await once(socket, 'connect');
-        // In two parts: the name must be found however the bytes are cut.
+        // Split the hello: the proxy must find the name across chunk boundaries.
         socket.write(hello.subarray(0, 9));
         setTimeout(() => socket.write(hello.subarray(9)), 5);
         return dialer;
@@ -102,7 +105,7 @@ async function withLab(run: (lab: Lab) => Promise<void>): Promise<void> {
 const THERE = ['node-1', 'node-2'] as const;
 const BACK = ['node-2', 'node-1'] as const;
 
-/** A connection over which something went each way. */
+/** Opens a connection and waits until data has passed in both directions. */
 async function joined({ listener, dial }: Lab): Promise<Dialer> {
   const before = listener.connections.length;
   const dialer = await dial();
@@ -114,7 +117,7 @@ async function joined({ listener, dial }: Lab): Promise<Dialer> {
   return dialer;
 }
 
-/** What would have passed long since has not: other bytes, sent later by another way, have arrived. */
+/** Waits long enough for data to arrive if the link were healthy. */
 async function longEnough(): Promise<void> {
   await sleep(150);
 }
@@ -208,7 +211,7 @@ test('a held link delivers everything, in order, when it is let go', async () =>
     dialer.socket.write('one ');
     await longEnough();
     dialer.socket.write('two ');
-    // More than may wait: the rest stays in the sender's own buffers.
+    // This exceeds the proxy's queue limit, so the rest stays in the sender's buffers.
     dialer.socket.write('x'.repeat(5_000_000));
     dialer.socket.end();
     await longEnough();
@@ -220,7 +223,7 @@ test('a held link delivers everything, in order, when it is let go', async () =>
   });
 });
 
-/** How long bytes take through a fault. */
+/** Measures how long `sizeBytes` bytes take to cross a link with the given fault. */
 async function passageMs(fault: LinkFault, sizeBytes: number): Promise<number> {
   let elapsedMs = 0;
   await withLab(async (lab) => {
@@ -261,7 +264,7 @@ test('bytes that a new connection has overtaken arrive late, on the old one, and
     assert.ok(lab.listener.text.indexOf('young') < lab.listener.text.indexOf('old'), 'overtaken');
     assert.is(lab.listener.connections[0]!.text, `${hello.toString('latin1')}old`);
     const [first] = lab.listener.connections;
-    // A reset right behind bytes is shown as an end of the stream.
+    // A reset that immediately follows data can surface as a normal end of stream.
     await eventually('the end of the old connection', () =>
       first!.error === 'ECONNRESET' || first!.ended ? true : undefined,
     );

@@ -1,11 +1,13 @@
 /**
- * A proxy for every directed link of a cluster: between nodes, and between clients and nodes.
+ * Proxies every directed link of a cluster, both node-to-node and client-to-node.
  *
- * Every node advertises an address that is the proxy's. Who dials is read from the first frame (hello_names.ts), so that each connection belongs to two named ends, and
- * each direction of it to one directed link. A fault set on the link from a to b meets all bytes that go from a to b, on whichever of
- * their connections.
+ * Each node advertises its proxy's address. The proxy identifies the dialer from the first frame
+ * (hello_names.ts), which maps each direction of a connection to one directed link. A fault on the link from
+ * A to B affects all bytes from A to B on any connection.
  *
- * Invariants: no connection outlives `close`; faults are set and lifted at any time and meet connections that exist as well as new ones.
+ * Invariants:
+ * - No connection outlives `close`.
+ * - Faults can be set and cleared at any time, and affect both existing and new connections.
  */
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import type { NameReader } from './hello_names.ts';
@@ -14,7 +16,7 @@ import { abort, Lane, type LinkCounts, type LinkFault } from './link.ts';
 const HELLO_LIMIT_MS = 15_000;
 const MAX_HELLO_WAIT_BYTES = 64 * 1024;
 
-/** A connection that passes through. */
+/** A proxied connection. */
 interface Passage {
   readonly dialer: string;
   readonly target: string;
@@ -25,17 +27,17 @@ interface Passage {
 }
 
 export interface DoorOptions {
-  /** The end that listens behind this door. */
+  /** Returns the name of the endpoint behind this proxy. */
   readonly name: () => string;
-  /** HOST:PORT of that end. */
+  /** The HOST:PORT to forward to. */
   readonly target: string;
   readonly port: number;
-  /** The address it listens on; default 127.0.0.1. */
+  /** The proxy's listen address. Defaults to 127.0.0.1. */
   readonly host?: string;
-  /** Reads who dials. Missing: `dialer` does, and nobody else. */
+  /** Reads the dialer's name from the hello. If omitted, all connections are attributed to `dialer`. */
   readonly nameOf?: NameReader;
   readonly dialer?: () => string;
-  /** Finds out who dials over TLS. */
+  /** Identifies the dialer of a TLS connection. */
   readonly tlsDialer?: (near: Socket) => string | undefined;
 }
 
@@ -68,7 +70,7 @@ export class Links {
     this.#servers.set(options.port, server);
   }
 
-  /** Sets, or with undefined lifts, the fault of the link that carries bytes from one end to another. */
+  /** Sets the fault on the link from `from` to `to`. Passing undefined clears it. */
   set(from: string, to: string, fault: LinkFault | undefined): void {
     const link = linkOf(from, to);
     if (fault === undefined) this.#faults.delete(link);
@@ -83,7 +85,7 @@ export class Links {
     return this.#faults.get(linkOf(from, to));
   }
 
-  /** Lifts all faults. */
+  /** Clears all faults. */
   heal(): void {
     this.#faults.clear();
     for (const { there, back } of [...this.#passages]) {
@@ -93,15 +95,16 @@ export class Links {
   }
 
   /**
-   * Breaks the connections that `from` dialed to `to` at the dialing end only: `from` dials anew at once, while what was under way on the old connections arrives
-   * `lateMs` later, beside or after what the new one brings. To have something under way the link must be delayed or held before. Gives the number of connections.
+   * Resets the connections that `from` opened to `to`, on the dialer's side only. `from` reconnects
+   * immediately, while the old in-flight data arrives `lateMs` later, alongside or after new data. Delay or
+   * hold the link first so that data is in flight. Returns the number of affected connections.
    */
   overtake(from: string, to: string, lateMs: number): number {
     const overtaken = [...this.#passages].filter(({ dialer, target }) => dialer === from && target === to);
     for (const { near, there, back } of overtaken) {
       back.forget();
       there.keep(true);
-      // The news of this reset travels behind what is kept.
+      // The target sees this reset only after the buffered data.
       abort(near);
       setTimeout(() => there.keep(false), lateMs).unref();
     }
@@ -126,7 +129,7 @@ export class Links {
     socket.on('close', () => this.#sockets.delete(socket));
   }
 
-  /** Reads who dials, then joins the two ends. */
+  /** Identifies the dialer, then connects it to the target. */
   #greet(near: Socket, options: DoorOptions): void {
     this.#track(near);
     this.counts.connections++;
@@ -146,7 +149,7 @@ export class Links {
           if (dialer === undefined) abort(near);
         } else dialer = nameOf(early);
       } catch {
-        // Not a client or a node of ours: nothing to pass on.
+        // The dialer is not a Kvorum client or node, so drop the connection.
         abort(near);
         return;
       }

@@ -1,10 +1,12 @@
 /**
- * `npm run chaos`: rounds of faults against real server processes; docs/chaos.md says what they do and what they prove.
+ * `npm run chaos`: runs rounds of fault injection against real server processes. See docs/chaos.md for the
+ * faults and checks.
  *
- *     node build/test/chaos/main.js [--rounds N] [--seconds S] [--nodes 3|5] [--seed N] [--network proxy|namespaces|nats] [--tls] [--faults KIND,...] [--jobs N] [--keep] [--plan]
+ *     node build/test/chaos/main.js [--rounds N] [--seconds S] [--nodes 3|5] [--seed N]
+ *         [--network proxy|namespaces|nats] [--tls] [--faults KIND,...] [--jobs N] [--keep] [--plan]
  *
- * Every round runs in a process of its own, which is ended, and everything that it took given back, when it takes too long or this process is told to stop.
- * Exit status 1 when a round failed. The last line has the totals.
+ * Each round runs in a child process. On a timeout or a termination signal, the child is killed and its
+ * resources are released. The exit status is 1 if any round fails. The last output line has the totals.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -43,9 +45,9 @@ interface Options {
   faults: string[] | undefined;
   jobs: number;
   keep: boolean;
-  /** Only show the plans. */
+  /** Print the plans without running them. */
   plan: boolean;
-  /** Within a round's own process: where it works. */
+  /** The round's working directory. Set only in the child process that runs it. */
   directory: string | undefined;
 }
 
@@ -125,7 +127,7 @@ class Rounds {
       rmSync(this.#root, { recursive: true, force: true });
   }
 
-  /** Ends what runs and gives everything back; at once, for a process that is about to end. */
+  /** Kills running rounds and releases their resources. Synchronous, so it can run in an exit handler. */
   abandon(): void {
     for (const { child, directory } of this.#running) {
       child.kill('SIGKILL');
@@ -238,7 +240,7 @@ async function main(): Promise<void> {
   }
   const { directory } = options;
   if (directory !== undefined) {
-    // A round must not outlive who started it, however that ended.
+    // Exit if the parent process dies for any reason.
     const parent = process.ppid;
     setInterval(() => {
       if (process.ppid !== parent) process.exit(1);

@@ -1,12 +1,17 @@
 /**
- * A network of the kernel's own: every node in a network namespace, joined by a bridge; the clients stay outside and reach them through the bridge's address.
+ * A network built from Linux network namespaces, one per node, joined by a bridge. Clients run outside the
+ * namespaces and connect through the bridge's address.
  *
- * Packets are lost, not bytes of a stream: connections know nothing of it until their own time-outs. A way from one end to another is cut by a wrong neighbour
- * address (frames then go to nobody), so every direction can be cut by itself with iproute2 alone. What is cut or silent or held by proxy is lost here; a delay is a
- * throttle of the node's whole interface (delays need a kernel module that is often missing); an overtaking is an interface that goes down for a moment.
- * Clients share one address: a fault between a client and a node is one between all clients and that node.
+ * Faults drop packets, so connections notice them only through their own timeouts. A bogus neighbour (ARP)
+ * entry blackholes one direction of a link using only iproute2. The proxy faults map as follows:
+ * - Cut, silent and held links drop packets.
+ * - A delay throttles the node's whole interface, because real delays need a kernel module that is often
+ *   missing.
+ * - An overtake takes the interface down briefly.
  *
- * Needs root and iproute2; `namespaceProblem` says what is missing.
+ * All clients share one address, so a fault between one client and a node affects every client of that node.
+ *
+ * Requires root and iproute2. `namespaceProblem` reports what is missing.
  */
 import { spawnSync } from 'node:child_process';
 import type { LinkFault } from './link.ts';
@@ -19,7 +24,7 @@ const OUTSIDE = 254;
 const NOBODY = '02:00:00:00:00:01';
 const DOWN_MS = 150;
 
-/** Why this machine has no namespaces for us; undefined when it has. */
+/** Returns the reason why network namespaces are unavailable, or undefined if they work. */
 export function namespaceProblem(): string | undefined {
   const name = `kvp${process.pid}`;
   const attempts = [
@@ -43,7 +48,7 @@ export class NamespaceNetwork implements Network {
   readonly #prefix = `kc${process.pid}`;
   readonly #subnet = `10.${96 + ((process.pid >>> 8) & 31)}.${process.pid & 255}`;
   readonly #slots = new Map<number, () => string>();
-  /** Hardware addresses by host number. */
+  /** MAC addresses by host number. */
   readonly #hardware = new Map<number, string>();
   readonly #cut = new Set<string>();
   readonly #throttled = new Set<number>();
@@ -102,7 +107,7 @@ export class NamespaceNetwork implements Network {
     const { outer } = this.#names(slot);
     this.#changes++;
     must(['link', 'set', outer, 'down']);
-    // A link that went down forgets nothing but what was under way.
+    // Taking the interface down loses only the packets in flight.
     setTimeout(() => run(['link', 'set', outer, 'up']), DOWN_MS);
   }
 
@@ -159,7 +164,8 @@ export class NamespaceNetwork implements Network {
     }
     const bytesPerSecond = fault.kind === 'throttled' ? fault.bytesPerSecond : 200_000;
     const rate = ['rate', `${bytesPerSecond * 8}bit`, 'burst', '16kb', 'latency', '300ms'];
-    // Where even this is missing the step does nothing; the report counts links, not promises.
+    // If the kernel lacks the tbf qdisc too, the step has no effect. The report counts link changes, not
+    // their effects.
     if (run([...inside, 'replace', 'dev', 'eth0', 'root', 'tbf', ...rate]) === undefined)
       this.#throttled.add(slot);
   }
@@ -169,7 +175,7 @@ function hardwareOf(host: number): string {
   return `02:6b:76:00:00:${host.toString(16).padStart(2, '0')}`;
 }
 
-/** Runs `ip`; gives what went wrong. */
+/** Runs `ip`. Returns an error message, or undefined on success. */
 function run(args: readonly string[]): string | undefined {
   const { status, stderr, error } = spawnSync('ip', args);
   if (status === 0) return undefined;

@@ -1,7 +1,9 @@
 /**
- * Nodes that can reach each other over NATS servers, beside the proxies of TCP: one server, or a cluster of three, each of which can be killed.
+ * A network in which nodes communicate over NATS as well as the TCP proxies. It has one NATS server or a
+ * cluster of three, each of which can be killed.
  *
- * A server can't keep two nodes apart and let both speak to a third. So a fault between nodes meets the way of a node to the servers (or back) once it is set towards (or from) all others.
+ * NATS cannot partition two nodes while both still reach a third. A fault therefore applies to a node's link
+ * to (or from) the servers only once it is set to (or from) all other nodes.
  */
 
 import { freePorts } from '../free_ports.ts';
@@ -10,7 +12,7 @@ import type { LinkFault } from './link.ts';
 import { type Addresses, type Network, ProxyNetwork } from './network.ts';
 import { noteResource } from './resources.ts';
 
-/** Values of several megabytes and snapshots pass in pieces of this size. */
+/** Multi-megabyte values and snapshots are sent in chunks of this size. */
 const MAX_PAYLOAD_BYTES = 64 * 1024;
 const SERVERS = 'nats';
 
@@ -18,7 +20,7 @@ export class NatsNetwork implements Network {
   readonly kind = 'nats';
   readonly servers: readonly NatsServer[];
   readonly #proxies: ProxyNetwork;
-  /** Between the nodes and the servers. */
+  /** The proxies between the nodes and the NATS servers. */
   readonly #toServers: ProxyNetwork;
   readonly #nodes: (() => string)[] = [];
   readonly #faults = new Map<string, LinkFault>();
@@ -89,7 +91,7 @@ export class NatsNetwork implements Network {
     await Promise.all(this.servers.map((server) => server.stop()));
   }
 
-  /** Kilobytes that nodes have sent each other, or their clients, over the servers. */
+  /** The kilobytes that nodes have sent to peers or clients through NATS. */
   get passedKilobytes(): number {
     return Math.round(this.#toServers.links.counts.bytesPassed / 1000);
   }

@@ -1,7 +1,8 @@
 /**
- * The network between the nodes of a round, and between them and the clients, as the faults see it: by proxy on loopback, or by network namespaces.
+ * The fault-injection interface to a round's network, implemented by loopback proxies or network namespaces.
  *
- * Ends are named: nodes by nodeEnd(id), clients by their names. A node's addresses are fixed by its slot before it has an id; `name` is asked when somebody dials.
+ * Endpoints have names: `nodeEnd` names a node, and a client uses its own name. A node gets its addresses by
+ * slot before it has an ID, so `name` is evaluated when a connection opens.
  */
 import { createServer, type Socket } from 'node:net';
 import { freePorts } from '../free_ports.ts';
@@ -10,30 +11,30 @@ import { clientName, peerName } from './hello_names.ts';
 import type { LinkFault } from './link.ts';
 import { Links } from './links.ts';
 
-/** Where a node listens and what it tells others. */
+/** The listen and advertised addresses of a node. */
 export interface Addresses {
   readonly clientListen: string;
   readonly peerListen: string;
   readonly clientAdvertise: string;
   readonly peerAdvertise: string;
-  /** Where it finds NATS servers, and its name there. */
+  /** The NATS server addresses and the node's name on NATS. */
   readonly nats?: { readonly servers: string; readonly name: string };
 }
 
 export interface Network {
-  /** What this network can't do, in words for the round's report. */
+  /** The network type, as shown in the round's report. */
   readonly kind: 'proxy' | 'namespaces' | 'nats';
-  /** Prepares the place of a node. */
+  /** Sets up networking for the node in `slot` and returns its addresses. */
   place(slot: number, name: () => string): Promise<Addresses>;
-  /** Words before the command that starts a node of this slot. */
+  /** Returns the command prefix for starting the node in `slot`. */
   launcher(slot: number): readonly string[];
-  /** Sets or lifts a fault on the way from one end to another. */
+  /** Sets or clears the fault on the link from `from` to `to`. */
   set(from: string, to: string, fault: LinkFault | undefined): void;
-  /** Breaks connections so that what was under way is overtaken. */
+  /** Breaks connections so that data on new connections overtakes the data in flight. */
   overtake(from: string, to: string, lateMs: number): void;
   heal(): void;
   close(): Promise<void>;
-  /** What passed and what did not, for the report. */
+  /** Returns traffic and fault statistics for the round's report. */
   report(): string;
 }
 
@@ -45,7 +46,7 @@ export class ProxyNetwork implements Network {
   readonly #host: string;
   readonly #random: () => number;
   #nextPort = FIRST_PORT;
-  /** The nodes, by where they listen for peers. */
+  /** Node names by peer listen address. */
   readonly #names = new Map<string, () => string>();
 
   constructor(host: string, random: () => number) {
@@ -58,7 +59,7 @@ export class ProxyNetwork implements Network {
     return new ProxyNetwork(await ownLoopback(), random);
   }
 
-  /** For other links, with faults and counts of their own. */
+  /** Creates a second proxy network on the same host, with separate faults and counters. */
   another(): ProxyNetwork {
     const other = new ProxyNetwork(this.#host, this.#random);
     other.#nextPort = FIRST_PORT + 1_000;
@@ -82,7 +83,7 @@ export class ProxyNetwork implements Network {
     };
   }
 
-  /** A way of one node to somebody else's server. Gives the address for the node. */
+  /** Opens a proxy from one node to a third-party server. Returns the address that the node must dial. */
   async openFor(dialer: () => string, name: string, target: string): Promise<string> {
     const [port = 0] = await this.#ports();
     await this.links.open({ name: () => name, target, host: this.#host, port, dialer });
@@ -122,7 +123,10 @@ export class ProxyNetwork implements Network {
   }
 }
 
-/** A loopback address that no other process of ours uses, where the system has them: ports then stay free while their node is down. */
+/**
+ * Returns a loopback address unique to this process, so that no other test takes a node's ports while it is
+ * down. Falls back to 127.0.0.1.
+ */
 async function ownLoopback(): Promise<string> {
   const { pid } = process;
   const host = `127.${64 + ((pid >>> 16) & 63)}.${(pid >>> 8) & 255}.${pid & 255}`;

@@ -1,4 +1,7 @@
-/** Certificates for the nodes of a round: one for the host of each, since a node that joins has no id yet. */
+/**
+ * Issues peer certificates for a chaos round. Each names the node's host, because a joining node has no ID
+ * yet.
+ */
 import { type TestCertificates, testCertificates } from '../certificates.ts';
 import type { Addresses } from './network.ts';
 
@@ -9,7 +12,7 @@ export class PeerCertificates {
     process.on('exit', () => this.#made.remove());
   }
 
-  /** Settings of a node, as variables. */
+  /** Issues a certificate for a node and returns its TLS settings as environment variables. */
   environment(slot: number, { peerAdvertise }: Addresses): NodeJS.ProcessEnv {
     const host = peerAdvertise.slice(0, peerAdvertise.lastIndexOf(':'));
     const made = this.#made.issue(`slot-${slot}`, { usage: 'node', hosts: [host], uris: ['kvorum://main'] });

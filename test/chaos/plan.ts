@@ -1,36 +1,37 @@
 /**
- * What happens in a round of chaos: drawn from a seed, before anything runs.
+ * Generates the fault plan of a chaos round from a seed, before the round starts.
  *
- * The plan is plain data and the same for the same seed; when a step falls due within the course of a cluster's work is up to the machine. Nodes are named by slot (founders are
- * 1 to N, joiners follow) or as whoever leads at that moment.
+ * The plan is plain data and deterministic, but its timing relative to cluster activity depends on the
+ * machine. A step targets the current leader or a slot. Initial members have slots 1 to N, and joining nodes
+ * get the next ones.
  *
- * Invariant: every fault ends by itself within the round; the heal at the round's end lifts what is left.
+ * Invariant: every fault ends within the round. The final heal clears any remaining effects.
  */
 import type { ConfigInput } from '../../src/config.ts';
 import { SeededRandom } from '../raft/random.ts';
 import type { LinkFault } from './link.ts';
 
-/** A slot, or the leader of the moment. A slot without a running node stands for the next one that has. */
+/** A slot or the current leader. If the slot's node is not running, the next running node is used. */
 export type Target = number | 'leader';
 
 export type Fault =
-  /** kill -9; started again afterwards. */
+  /** SIGKILL, then restart. */
   | { readonly kind: 'kill'; readonly node: Target }
   | { readonly kind: 'killAll' }
-  /** SIGTERM; started again afterwards. */
+  /** SIGTERM, then restart. */
   | { readonly kind: 'restart'; readonly node: Target }
   /** SIGSTOP, then SIGCONT. */
   | { readonly kind: 'pause'; readonly node: Target }
-  /** All links of one node to other nodes: into it, out of it, or both. */
+  /** Affects all peer links of one node: inbound, outbound or both. */
   | {
       readonly kind: 'isolate';
       readonly node: Target;
       readonly how: LinkFault;
       readonly ways: 'in' | 'out' | 'both';
     }
-  /** Nodes whose bit (by slot) is set against the others. */
+  /** Partitions the nodes whose slot bit is set in `mask` from the rest. */
   | { readonly kind: 'split'; readonly mask: number; readonly how: LinkFault }
-  /** Two nodes do not hear each other (or one not the other), both hear the rest. */
+  /** Affects the link between two nodes in one or both directions. Both still reach the other nodes. */
   | {
       readonly kind: 'pair';
       readonly a: Target;
@@ -38,11 +39,11 @@ export type Fault =
       readonly how: LinkFault;
       readonly oneWay: boolean;
     }
-  /** Every link between nodes. */
+  /** Affects every link between nodes. */
   | { readonly kind: 'everywhere'; readonly how: LinkFault }
-  /** Connections of a node are broken again and again while what was under way on them arrives late. */
+  /** Repeatedly breaks a node's connections and delivers their in-flight data late. */
   | { readonly kind: 'overtake'; readonly node: Target; readonly lateMs: number }
-  /** Links between clients and a node; client 0 stands for all of them. */
+  /** Affects the links between a client and a node. Client 0 means all clients. */
   | {
       readonly kind: 'clients';
       readonly client: number;
@@ -56,12 +57,12 @@ export type Fault =
   | { readonly kind: 'moveLeader' }
   | { readonly kind: 'addNode' }
   | { readonly kind: 'removeNode'; readonly node: Target }
-  /** kill -9 of a NATS server; started again afterwards. */
+  /** Kills a NATS server with SIGKILL, then restarts it. */
   | { readonly kind: 'killServer'; readonly server: number }
-  /** All members get other addresses for peers, while everything goes on. */
+  /** Changes the peer address of every member while the workload runs. */
   | { readonly kind: 'moveWay'; readonly to: PeerWays };
 
-/** How nodes are on record for each other. */
+/** The transports listed in the members' peer addresses. */
 export type PeerWays = 'tcp' | 'nats' | 'natsAndTcp';
 
 export type Step = Fault & { readonly atMs: number; readonly forMs: number };
@@ -70,11 +71,11 @@ export interface Plan {
   readonly seed: number;
   readonly nodes: number;
   readonly faultsMs: number;
-  /** Namespaces where the machine allows them, else the proxy as well. */
+  /** `namespaces` falls back to `proxy` if the machine does not support it. */
   readonly network: 'proxy' | 'namespaces' | 'nats';
   /** Whether the nodes connect to each other over TLS. */
   readonly tls: boolean;
-  /** NATS servers, for the network of that name. */
+  /** The number of NATS servers. 0 unless `network` is `nats`. */
   readonly servers: number;
   readonly clients: number;
   readonly watchers: number;
@@ -88,7 +89,7 @@ export interface PlanOptions {
   readonly seconds: number;
   readonly network?: Plan['network'] | undefined;
   readonly tls?: boolean | undefined;
-  /** Only these kinds of faults; all when left out. */
+  /** Restricts the plan to these fault kinds. Defaults to all kinds. */
   readonly faults?: readonly string[] | undefined;
 }
 
@@ -96,7 +97,7 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 const MOST_MEMBERSHIP_STEPS = 4;
 
-/** Kinds and how often they are drawn. */
+/** Fault kinds and their selection weights. */
 const KINDS: readonly (readonly [Fault['kind'], number])[] = [
   ['kill', 14],
   ['killAll', 3],
@@ -115,7 +116,7 @@ const KINDS: readonly (readonly [Fault['kind'], number])[] = [
   ['removeNode', 4],
 ];
 
-/** For the network of NATS servers. */
+/** Additional fault kinds for the NATS network. */
 const SERVER_KINDS: typeof KINDS = [
   ['killServer', 12],
   ['moveWay', 16],
@@ -129,18 +130,18 @@ export function drawPlan(options: PlanOptions): Plan {
   const config = drawConfig(random);
   const possible = network === 'nats' ? [...KINDS, ...SERVER_KINDS] : KINDS;
   const kinds = possible.filter(([kind]) => options.faults?.includes(kind) ?? true);
-  // Some rounds give the cluster time to breathe between faults, others none.
+  // Vary the gap between faults, so that only some rounds let the cluster recover.
   const pace = random.pick([0.6, 1, 2]);
   const steps: Step[] = [];
   let membershipSteps = 0;
   for (let atMs = 500 + random.below(1000); atMs < faultsMs - 500; ) {
     const fault = drawFault(random, nodes, kinds);
     const membership = fault.kind === 'addNode' || fault.kind === 'removeNode';
-    // Time goes on here too: a plan of such steps alone comes to an end.
+    // Advance time even for a skipped step, so that a plan with only membership faults terminates.
     atMs += 50;
     if (membership && ++membershipSteps > MOST_MEMBERSHIP_STEPS) continue;
     steps.push({ ...fault, atMs, forMs: Math.min(drawLengthMs(random, fault), faultsMs - atMs) });
-    // Often one fault in the middle of another.
+    // A short gap makes faults overlap.
     atMs += random.chance(0.35) ? random.below(300) : Math.round((400 + random.below(2500)) * pace);
   }
   return {
@@ -267,7 +268,7 @@ function drawLengthMs(random: SeededRandom, fault: Fault): number {
     case 'moveWay':
       return 0;
     case 'pause':
-      // Most below an election time-out or a few of them, some far above every time-out there is.
+      // Most pauses last at most a few election timeouts. Some far exceed every timeout.
       return random.chance(0.15) ? 5_000 + random.below(15_000) : 200 + random.below(3_000);
     case 'kill':
     case 'killAll':
@@ -279,7 +280,7 @@ function drawLengthMs(random: SeededRandom, fault: Fault): number {
   }
 }
 
-/** A step in one line. */
+/** Formats a step as one line. */
 export function shownStep(step: Step): string {
   const { kind, atMs, forMs, ...facts } = step;
   const shown = Object.entries(facts).map(

@@ -1,6 +1,6 @@
 /**
- * A store as `connect` makes it, over a channel that lets its owner see what a store keeps to itself: the revision that each answer carried, and the session and sequence under
- * which each write was sent.
+ * A client store whose channel records details that the store API hides: the revision of each response, and
+ * the session and sequence number of each write.
  */
 
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
@@ -20,7 +20,7 @@ import type {
   ScanPageResponse,
 } from '../../src/wire/messages/messages.ts';
 
-/** What one call of the store did beneath. */
+/** The protocol-level details of one store call. */
 export interface Beneath {
   revision: number;
   readonly writeIds: string[];
@@ -60,7 +60,10 @@ export class RecordedStore {
     }
   }
 
-  /** Makes one call; one at a time, so that what goes on beneath is this call's. */
+  /**
+   * Runs one store call and records its details. Calls must not overlap, or the details are attributed to the
+   * wrong call.
+   */
   async call<T>(run: (store: Store, beneath: Beneath) => Promise<T>): Promise<T> {
     const beneath: Beneath = { revision: 0, writeIds: [] };
     this.#watched.beneath = beneath;

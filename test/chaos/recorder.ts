@@ -1,8 +1,10 @@
 /**
- * What the clients of a round asked and were told, as they learn it.
+ * Records the requests and responses of a round's clients.
  *
- * Values are unique and tell their own length, so that one that was damaged or cut on its way shows. Times are those of this process's monotonic clock, placed where the wall clock
- * was when the round began, so that they compare with times to live: an operation is noted before anything is sent and settled after its answer is here, so the interval is never too short.
+ * Each value is unique and encodes its length, which exposes corruption or truncation. Timestamps use the
+ * monotonic clock, anchored to wall time at the start of the round so that they are comparable with TTLs. An
+ * operation's interval starts before the request is sent and ends after the response arrives, so it is never
+ * too short.
  */
 import type { KeyEntry } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
@@ -14,23 +16,23 @@ type Asked = Pick<OperationRecord, 'client' | 'kind'> &
   >;
 type Told = Pick<OperationRecord, 'revision' | 'results'> & Partial<Pick<OperationRecord, 'succeeded'>>;
 
-/** Failures that say nothing of a mistake, only of a fault on the way. */
+/** Error codes that injected faults can cause. They do not indicate a bug. */
 const PASSING = new Set(['CANCELLED', 'CLOSED', 'SESSION_EXPIRED', 'COMPACTED', 'FUTURE_REVISION']);
 
 export class Recorder {
   readonly operations: OperationRecord[] = [];
   readonly watchers: WatcherRecord[] = [];
   readonly failures: string[] = [];
-  /** Wall clock less monotonic clock when the round began. */
+  /** Wall time minus monotonic time at the start of the round. */
   readonly #wallMs = Date.now() - performance.now();
   #values = 0;
 
-  /** Wall-clock milliseconds as of the beginning of the round, going on monotonically. */
+  /** Returns monotonic milliseconds, anchored to wall time at the start of the round. */
   now(): number {
     return this.#wallMs + performance.now();
   }
 
-  /** A value that nobody has put before, padded to a length. */
+  /** Returns a unique value padded to `sizeBytes`. */
   value(sizeBytes: number): { readonly name: string; readonly text: string } {
     const text = `v${++this.#values}/${sizeBytes}/`;
     return { name: text, text: text.padEnd(sizeBytes, '.') };
@@ -67,7 +69,7 @@ export class Recorder {
     operation.succeeded = told.succeeded ?? true;
   }
 
-  /** An error: a fault explains it, or it is a finding. */
+  /** Records a failed operation. An error that no injected fault explains also fails the round. */
   failed(operation: OperationRecord, error: unknown): void {
     operation.settledMs = this.now();
     if (!(error instanceof KvError)) {
@@ -96,7 +98,7 @@ export class Recorder {
     };
   }
 
-  /** The name of a value; a damaged one is a failure. */
+  /** Returns the name of a value, without its padding. Records a failure if the value is corrupt. */
   name(value: Uint8Array | string): string {
     const text = typeof value === 'string' ? value : Buffer.from(value).toString();
     const match = /^(v\d+\/(\d+)\/)(\.*)$/.exec(text);

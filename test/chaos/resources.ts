@@ -1,8 +1,9 @@
 /**
- * What a round holds of the machine beyond its own memory: processes, mounts, network namespaces, bridges, directories.
+ * Tracks the OS resources of a round: processes, mounts, network namespaces, bridges and directories.
  *
- * Each is written down in a file before it is taken, so that whoever started the round can give everything back even when the round was killed. Processes are ended by id,
- * and only while their command line still names the round's directory: an id may have passed to somebody else.
+ * Each resource is recorded in a file before it is acquired, so the parent process can release it even if the
+ * round is killed. Because PIDs are reused, a process is killed only if its command line still contains the
+ * round's directory.
  */
 import { spawnSync } from 'node:child_process';
 import { appendFileSync, readFileSync, rmSync } from 'node:fs';
@@ -21,14 +22,14 @@ export function noteResource(directory: string, resource: Resource): void {
   appendFileSync(join(directory, FILE), `${JSON.stringify(resource)}\n`);
 }
 
-/** Gives back what a round took; `removeDirectory` also its files. Safe to call again. */
+/** Releases the resources of a round. Also deletes its files if `removeDirectory` is set. Idempotent. */
 export function giveBack(directory: string, removeDirectory: boolean): void {
   const resources = notedResources(directory);
   for (const resource of resources) {
     if (resource.kind === 'process' && belongs(resource.pid, directory)) signal(resource.pid, 'SIGKILL');
   }
   for (const resource of resources) {
-    // -l: also while the last breath of a process still holds it.
+    // Unmount lazily (-l), because a dying process may still hold the mount.
     if (resource.kind === 'mount') spawnSync('umount', ['-l', resource.path]);
     if (resource.kind === 'namespace') spawnSync('ip', ['netns', 'delete', resource.name]);
     if (resource.kind === 'link') spawnSync('ip', ['link', 'delete', resource.name]);
@@ -41,7 +42,7 @@ function notedResources(directory: string): Resource[] {
   try {
     text = readFileSync(join(directory, FILE), 'utf8');
   } catch {
-    // It took nothing.
+    // The round recorded no resources.
     return [];
   }
   const resources: Resource[] = text
@@ -55,7 +56,7 @@ function belongs(pid: number, directory: string): boolean {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(directory);
   } catch {
-    // It is gone.
+    // The process has exited.
     return false;
   }
 }

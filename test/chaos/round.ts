@@ -1,7 +1,10 @@
 /**
- * One round of chaos: a cluster of real processes, clients that record what they see, a plan of faults, a heal, and a judgement.
+ * Runs one chaos round: starts real server processes and recording clients, injects the planned faults, heals
+ * the cluster and verifies the results.
  *
- * Invariants: whatever happens, the round ends within its limit and gives back what it took (resources.ts); a failing round leaves its plan, notes, histories, logs and data behind.
+ * Invariants:
+ * - The round always ends within its time limit and releases its resources (resources.ts).
+ * - A failed round keeps its plan, notes, histories, logs and data.
  */
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -46,7 +49,7 @@ export interface RoundResult {
 
 export const NOTES_FILE = 'notes.txt';
 
-/** The longest that a round may take beyond the length of its faults. */
+/** The maximum duration of a round beyond its fault phase. */
 export const AFTERMATH_LIMIT_MS = 240_000;
 
 export async function runRound(plan: Plan, directory: string): Promise<RoundResult> {
@@ -172,7 +175,7 @@ class Round {
     writeFileSync(join(this.#directory, NOTES_FILE), `${line}\n`, { flag: 'a' });
   }
 
-  /** What the nodes say of themselves when a round has failed. */
+  /** Logs the status of every node after a failure. */
   async takeDown(): Promise<void> {
     for (const member of this.#cluster?.members ?? []) {
       const status = await this.#cluster
@@ -213,7 +216,7 @@ class Round {
     );
   }
 
-  /** What a person, or a checker, needs to judge again. */
+  /** Saves the files needed to debug the round or check it again. */
   #keepFiles(): void {
     const { operations, watchers } = this.#recorder;
     const file = (name: string): string => join(this.#directory, name);
@@ -228,7 +231,7 @@ class Round {
       writeFileSync(file(`node-${member.slot}.log`), member.log);
     if (this.failures.length === 0) return;
     writeFileSync(file('failures.txt'), `${this.failures.join('\n')}\n`);
-    // What lies on a small file system goes with it.
+    // Copy the data off each tmpfs, because unmounting discards it.
     for (const { smallDisk, slot, dataDirectory } of this.#cluster?.members ?? []) {
       if (smallDisk) cpSync(dataDirectory, file(`node-${slot}-copy`), { recursive: true });
     }

@@ -1,5 +1,6 @@
 /**
- * The end of a round: everything has been healed, and the cluster must come to rest with all nodes in the same state, within a bounded time.
+ * The final phase of a round. After all faults are cleared, the nodes must converge to the same state within
+ * a time limit.
  */
 import { Command } from '../end_to_end/processes.ts';
 import { eventually } from '../waiting.ts';
@@ -8,13 +9,18 @@ import type { Cluster, Member } from './cluster.ts';
 import type { HeldEntry, HeldEvent } from './direct_node.ts';
 import type { Watchers } from './watchers.ts';
 
-/** After the heal every client must have got something done, and every node must be as far as the leader. */
+/**
+ * Time allowed after healing for every client to make progress and every node to catch up with the leader.
+ */
 const LIVENESS_LIMIT_MS = 45_000;
 const CHECK_LIMIT_MS = 90_000;
-/** Keys with a time to live are gone after so long: their time, two election time-outs, and a loaded machine. */
+/**
+ * Time allowed for all TTL keys to expire: the maximum TTL, two election timeouts and slack for a loaded
+ * machine.
+ */
 const EXPIRY_LIMIT_MS = MAX_TTL_MS + 20_000;
 
-/** Work goes on: every client succeeds with a call. */
+/** Waits until every client completes another successful call. */
 export async function clientsLive(workload: Workload): Promise<void> {
   const before = [...workload.successes];
   await eventually(
@@ -24,7 +30,10 @@ export async function clientsLive(workload: Workload): Promise<void> {
   );
 }
 
-/** The nodes that are members as the cluster says; those that it does not know any more must have stopped. */
+/**
+ * Waits until all current members are running and all removed nodes have stopped. Returns the current
+ * members.
+ */
 export async function settledMembers(cluster: Cluster): Promise<Member[]> {
   return eventually(
     'every member to run, and nobody else',
@@ -46,7 +55,7 @@ export async function settledMembers(cluster: Cluster): Promise<Member[]> {
   );
 }
 
-/** What all nodes hold, after they were found to hold the same. */
+/** The final state, verified to be identical on all nodes. */
 export interface SettledState {
   readonly fromRevision: number;
   readonly toRevision: number;
@@ -104,7 +113,10 @@ function assertSame(what: string, one: readonly object[], other: readonly object
   }
 }
 
-/** Keys with a time to live have gone, on every node; but for those that were put while a leader's clock was ahead, where one was: they end when it says. */
+/**
+ * Waits until all TTL keys have expired on every node. If a clock was shifted forward, keys whose expiry time
+ * is still in the future are exempt.
+ */
 export async function expired(cluster: Cluster, members: readonly Member[]): Promise<void> {
   await eventually(
     'every key with a time to live to be gone',
@@ -136,7 +148,10 @@ export async function watchersReach(watchers: Watchers, revision: number): Promi
   );
 }
 
-/** `kvorum check` on every data directory, all nodes stopped. */
+/**
+ * Runs `kvorum check` on every data directory.
+ * REQUIRES: all nodes are stopped.
+ */
 export async function checkDirectories(cluster: Cluster): Promise<string[]> {
   const reports = await Promise.all(
     cluster.members

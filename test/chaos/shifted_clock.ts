@@ -1,9 +1,9 @@
 /**
- * Loaded into a server before its own code (`node --import`): shifts the wall clock that the process sees.
+ * Preloaded into a server with `node --import` to shift its wall clock.
  *
- * A real clock can't be set for one process alone (time namespaces shift the monotonic clocks only), but all JavaScript reads the wall clock through Date: it is
- * shifted there, by as many milliseconds as stand in the file that KVORUM_CHAOS_CLOCK names. The monotonic clock and timers go on as they are, as they do when an
- * administrator sets the clock.
+ * The OS cannot set the wall clock per process, since time namespaces shift only monotonic clocks. This
+ * module patches `Date` instead, adding the millisecond offset from the file named by KVORUM_CHAOS_CLOCK. The
+ * monotonic clock and timers are unaffected, as when an administrator sets the clock.
  */
 import { readFileSync } from 'node:fs';
 
@@ -19,7 +19,7 @@ if (file !== undefined) {
     try {
       text = readFileSync(file, 'utf8');
     } catch {
-      // Being written anew: the last offset stays.
+      // The file is being rewritten. Keep the previous offset.
       return;
     }
     const read = Number(text);

@@ -1,4 +1,7 @@
-/** A small file system for one node, that can be filled to the last byte and emptied again. Only where tmpfs may be mounted. */
+/**
+ * A small tmpfs for one node, which a test can fill completely and free again. Requires permission to mount a
+ * tmpfs.
+ */
 import { spawnSync } from 'node:child_process';
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmdirSync, rmSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -9,7 +12,7 @@ const MIB = 1024 * 1024;
 export const SMALL_DISK_BYTES = 160 * MIB;
 const BALLAST = 'ballast';
 
-/** Whether this user may mount a tmpfs; says why not. */
+/** Returns the reason why a tmpfs cannot be mounted, or undefined if it can. */
 export function smallDiskProblem(): string | undefined {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-probe-'));
   const mounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=1M', 'kvorum-probe', directory]);
@@ -26,7 +29,7 @@ export function mountSmallDisk(roundDirectory: string, path: string): void {
   if (mounted.status !== 0) throw new Error(`mount: ${mounted.stderr}`);
 }
 
-/** Takes all the room there is; gives how much that was. */
+/** Fills all free space and returns the number of bytes written. */
 export function fillDisk(path: string): number {
   const file = openSync(join(path, BALLAST), 'w');
   let filledBytes = 0;

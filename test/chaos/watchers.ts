@@ -1,7 +1,9 @@
 /**
- * The watchers of a round: each follows all keys, or those of one prefix, batch by batch as its connection brings them, across everything that happens; some read slowly.
+ * The watchers of a chaos round. Each watches all keys or one prefix throughout the round and records the
+ * batches as they arrive. Some read slowly.
  *
- * A watch that falls behind what was compacted ends with COMPACTED: it is taken up again where history begins now, as a new record.
+ * A watch that falls behind the compacted revision ends with COMPACTED. It then restarts at the oldest
+ * available revision, with a new record.
  */
 import { KvError } from '../../src/errors.ts';
 import type { WatcherRecord } from '../../src/history/events/observations.ts';
@@ -12,7 +14,7 @@ import type { Recorder } from './recorder.ts';
 
 const TIMEOUT_MS = 2_000;
 const SLOW_MS = 120;
-/** From the first key of the user's space to the next space. */
+/** Prefixes assigned to the watchers in turn. The empty prefix covers the whole user key space. */
 const PREFIXES = ['', 'r/', ''] as const;
 
 export class Watchers {
@@ -34,7 +36,7 @@ export class Watchers {
     this.#done.catch(() => undefined);
   }
 
-  /** Whether all watchers have been told of everything up to a revision. */
+  /** Returns true if every watcher has received all events up to `revision`. */
   haveReached(revision: number): boolean {
     return this.#latest.every((latest) => latest >= revision);
   }
@@ -43,12 +45,12 @@ export class Watchers {
     return this.#latest;
   }
 
-  /** From now on none of them is slow. */
+  /** Makes the slow watchers read at full speed. */
   hurry(): void {
     this.#hurried = true;
   }
 
-  /** Ends all watches; fails with what ended one of them before. */
+  /** Stops all watches. Rejects if one of them failed earlier. */
   async stop(): Promise<void> {
     this.#stop.abort();
     await this.#done;
@@ -80,7 +82,7 @@ export class Watchers {
     }
   }
 
-  /** Follows until it is told to stop; gives the compacted revision when that ended it. */
+  /** Watches until stopped. Returns the compacted revision if compaction ended the watch. */
   async #watch(number: number, record: WatcherRecord, slow: boolean): Promise<number> {
     const { signal } = this.#stop;
     const end = record.end === undefined ? Uint8Array.of(2) : stored(record.end);
@@ -116,7 +118,7 @@ export class Watchers {
       const compactRevision = Number(error.details['compactRevision'] ?? 0);
       record.ended = { atMs: atMs(), how: 'error', code: error.code, compactRevision };
       if (error.code === 'COMPACTED' && compactRevision > 0) return compactRevision;
-      // Opening a watch is bounded; following one is not.
+      // Opening a watch can time out, but an open watch has no time limit.
       if (!error.retryable)
         this.#recorder.failures.push(`${record.name} ended with ${error.code}: ${error.message}`);
       return record.batches.at(-1)?.revision ?? record.fromRevision - 1;
@@ -128,7 +130,7 @@ function stored(key: string): Uint8Array {
   return Buffer.from(`\x01${key}`);
 }
 
-/** The first key behind all that begin with a prefix of ASCII. */
+/** Returns the first key after all keys with the given ASCII prefix. */
 function after(prefix: string): string {
   return prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
 }

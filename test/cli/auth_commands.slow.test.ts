@@ -1,4 +1,4 @@
-/** `kvorum auth user role` as processes against one node, and what `--user` changes. */
+/** Tests `kvorum auth`, `user` and `role` as processes against one node, and the effect of `--user`. */
 
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,7 @@
-/** `kvorum certs` as people use it: files, rights, names that are no file names, wrong files. */
+/**
+ * Tests `kvorum certs`: output files, their permissions, names that are not valid file names, and invalid
+ * files.
+ */
 import { spawnSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -77,7 +80,7 @@ test('an authority is never overwritten, nor is half of one', () => {
   mkdirSync(half);
   writeFileSync(join(half, 'ca-key.pem'), 'mine');
   assert.throws(() => initAuthority(half, 'main', undefined), error(/ca-key\.pem is there already/));
-  // As if another command had made it since this one looked.
+  // Simulates another command creating the file after the existence check.
   assert.throws(
     () => writeFiles([{ path: join(half, 'ca-key.pem'), text: 'new', secret: true }], false),
     error(/EEXIST/),
@@ -179,7 +182,7 @@ test('a command that cannot write leaves what was there', () => {
     { path: at('half'), text: 'new' },
   ];
   assert.throws(() => writeFiles(files, true), error(/half: it is a folder$/));
-  // A limit on the size of files stands for a full disk.
+  // A file size limit simulates a full disk.
   const main = new URL('../../src/cli/main.js', import.meta.url).pathname;
   const script = `trap '' XFSZ; ulimit -f 0; exec "$0" "$@"`;
   const args = ['-c', script, process.execPath, main, 'certs', 'client', 'bob', ...dir];

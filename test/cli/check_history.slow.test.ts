@@ -1,4 +1,4 @@
-/** `kvorum check-history` as a process: exit status, what it prints, and the picture. */
+/** Tests `kvorum check-history` as a process: exit status, output and visualization. */
 
 import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
@@ -106,7 +106,7 @@ test('what can not be read or decided: 2, with a reason and without a stack', ()
 });
 
 test('a search that runs out of time is undecided: 2', () => {
-  // A hundred operations of unknown outcome on one key, of values that others write too: what no checker does quickly.
+  // A hard case for any checker: 100 operations of unknown outcome on one key, with non-unique values.
   const plan = { operations: 3_000, processes: 10, keys: 1, values: 3, writes: 0.4, cas: 0.2, unknown: 100 };
   const lines = simulate(plan, seeded(1)).map((event) => JSON.stringify(event));
   const { status, stdout } = run(['-', '--time-limit', '0.2'], lines.join('\n'));

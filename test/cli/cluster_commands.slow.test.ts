@@ -1,4 +1,7 @@
-/** `kvorum serve --join`, `status`, `member ...` and `move-leader` as processes, on a cluster that grows from one node to three. */
+/**
+ * `kvorum serve --join`, `status`, `member ...` and `move-leader` as processes, on a cluster that grows from
+ * one node to three.
+ */
 
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
@@ -45,7 +48,8 @@ test('nodes that join one after the other become voters by themselves, a learner
   nodes.push(await start(0));
   nodes.push(await start(1, ['--join', nodes[0]!.endpoint]));
   await roleOf(2, ({ role }) => role === 'follower');
-  // Its log begins with configurations that it is not in: those must not make it think that it was removed.
+  // The new node's log starts with configurations that do not include it. It must not conclude that it was
+  // removed.
   nodes.push(await start(2, ['--join', nodes[1]!.endpoint, '--learner']));
   await roleOf(3, ({ role }) => role === 'learner');
   const table = await succeeds('member', 'list');
@@ -101,7 +105,7 @@ test('a member that was started at another address says so, and is put on record
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const data1 = `${data}/node-1`;
   await nodes[1]!.command.stop();
-  // A vote of two is missing until it is back, so its address for peers stays.
+  // The two-voter cluster has no quorum until this node is back, so the node keeps its peer address.
   const moved = await serve({ data: data1, clientPort, peerPort: ports[3]! });
   const line = await eventually('the warning', () =>
     moved.command.stderr.split('\n').find((one) => one.includes('has this node on record')),
@@ -112,7 +116,7 @@ test('a member that was started at another address says so, and is put on record
     `kvorum member update 2 --peer-advertise 127.0.0.1:${ports[3]} --advertise ${moved.endpoint}`,
   );
   await succeeds(...command.split(' ').slice(1));
-  // Both at once, while it runs: the connections stand.
+  // Update the peer address too while the node runs: existing connections stay open.
   await succeeds('member', 'update', '2', '--peer-advertise', `127.0.0.1:${peerPort}`);
   const table = await succeeds('member', 'list');
   assert.match(table, new RegExp(`\\n2 .*127\\.0\\.0\\.1:${peerPort} +${moved.endpoint}`));

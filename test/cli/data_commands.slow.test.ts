@@ -1,4 +1,7 @@
-/** `kvorum put get del scan watch txn bench` as processes against one node: what they print for people, what for programs, and their exit status. */
+/**
+ * Tests `kvorum put get del scan watch txn bench` as processes against one node: text output, JSON output and
+ * exit status.
+ */
 
 import * as assert from 'uvu/assert';
 import {
@@ -16,7 +19,7 @@ import { eventually, sleep } from '../waiting.ts';
 
 let node: ServedNode;
 
-/** A command that talks to the test's node. */
+/** Runs a command against the test node. */
 function run(args: string[], input: string | Uint8Array = ''): Promise<Ended> {
   return kvorum(args, { input, env: { KVORUM_ENDPOINTS: node.endpoint } });
 }
@@ -150,7 +153,7 @@ test('scan sorts and filters as ranges can, and count counts', async () => {
   assert.is(await succeeds(['count', '--start', 'sort/b', '--end', 'sort/d']), '2\n');
   assert.is(await succeeds(['count', 'sort/', '--revision', revisions[0]!]), '1\n');
   assert.equal(await json(['count', 'nothing/']), [{ count: 0 }]);
-  // What no answer holds is cut where there is a limit, and refused where there is none.
+  // A result too large for one response is truncated if the scan has a limit, and rejected otherwise.
   const large = 'v'.repeat(400_000);
   for (const name of ['a', 'b', 'c', 'd']) await succeeds(['put', `large/${name}`, '-'], large);
   const cut = await run(['scan', 'large/', '--sort-by', 'version', '--limit', '10']);

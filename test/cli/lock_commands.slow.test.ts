@@ -1,4 +1,7 @@
-/** `kvorum lease`, `lock` and `elect` as processes against one node, beside `etcdctl lock` and `elect`, which contend for the same. */
+/**
+ * Tests `kvorum lease`, `lock` and `elect` as processes against one node. `etcdctl lock` and `elect` contend
+ * for the same locks and elections.
+ */
 // needs: etcdctl
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
@@ -39,7 +42,7 @@ async function succeeds(args: string[]): Promise<string> {
   return stdout.trim();
 }
 
-/** Status and output of an etcdctl; `child` runs meanwhile. */
+/** Runs etcdctl and returns its exit status and output. */
 function etcdctl(args: readonly string[]): Promise<{ readonly status: number; readonly out: string }> {
   const all = [...endpointFlags(), ...args];
   const options = { env: { ...process.env, ETCDCTL_API: '3' }, timeout: ETCDCTL_LIMIT_MS };
@@ -189,7 +192,7 @@ test('etcdctl lock and kvorum lock exclude one another', async () => {
   assert.equal(lines, [...Array(4).fill('etcdctl'), ...Array(4).fill('kvorum')]);
   assert.not(existsSync(held));
   await keysToBe('both/', 0);
-  // And the other way round: who waits for etcdctl's.
+  // The reverse case: kvorum waits for a lock that etcdctl holds.
   mkdirSync(held);
   const first = etcdctl(['lock', 'both', '--', 'sh', '-c', `while [ -d ${held} ]; do sleep 0.05; done`]);
   await keysToBe('both/', 1);
@@ -220,7 +223,7 @@ test('elect: one leads at a time, etcdctl or kvorum, and both see who', async ()
   const carl = start(['elect', 'office', 'carl', '--json']);
   await keysToBe('office/', 2);
   assert.is(carl.stdout, '');
-  // Interrupted, it resigns.
+  // The leader resigns on SIGINT.
   bert.kill('SIGINT');
   await ended;
   const leads = JSON.parse(await carl.line(/carl/));

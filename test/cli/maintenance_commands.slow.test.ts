@@ -1,4 +1,7 @@
-/** `kvorum compact hash alarm snapshot restore` as processes against nodes that run, and the nodes that come of a restore. */
+/**
+ * Tests `kvorum compact hash alarm snapshot restore` as processes against running nodes, and starts nodes
+ * from the restored data.
+ */
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -92,7 +95,7 @@ test('a snapshot of a running cluster becomes a node that holds all of it, and g
     `${readFileSync(file).length} bytes, at revision ${/\d+$/m.exec(saved.stderr)?.[0]}\n`,
   );
   await run(0, 'put', 'kept/0', 'changed since');
-  // What has its name stays until the new one is whole.
+  // Saving into a missing directory fails.
   await run(1, 'snapshot', 'save', join(directory, 'missing', 'backup'));
 
   const data = join(directory, 'restored');
@@ -103,11 +106,11 @@ test('a snapshot of a running cluster becomes a node that holds all of it, and g
   assert.is(restored.status, 0, restored.stderr);
   const { records, revision } = JSON.parse(restored.stdout);
   assert.ok(records >= 22 && revision > 1_000_000_000, restored.stdout);
-  // Backups, what comes of them and logs are for their user alone.
+  // Only the owner can access backups, restored data and logs.
   if (process.platform !== 'win32')
     for (const made of [file, data, cluster.data, join(cluster.data, 'node-1', 'node.log')])
       assert.is(statSync(made).mode & 0o077, 0, made);
-  // Once only, whole only, and not from nothing.
+  // Restore rejects a non-empty target, a corrupt backup and a missing backup.
   assert.match((await restore(file, '--data', data)).stderr, /empty|missing/);
   const damaged = readFileSync(file);
   damaged[damaged.length >> 1]! ^= 1;

@@ -1,4 +1,4 @@
-/** What people read of members that are dead, and of spares. */
+/** Tests the status text for dead members and spares. */
 import * as assert from 'uvu/assert';
 import { conditionText, conditionTexts } from '../../src/cli/terminal/member_conditions.ts';
 import { parseConfig } from '../../src/config.ts';

@@ -1,4 +1,4 @@
-/** `kvorum quota` as a process, with rights enforced and without. */
+/** Tests `kvorum quota` as a process, with auth enabled and disabled. */
 
 import * as assert from 'uvu/assert';
 import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';

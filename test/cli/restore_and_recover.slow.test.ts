@@ -1,4 +1,7 @@
-/** `kvorum restore` and `kvorum recover` as they are typed, in this process: what they print, write and refuse. */
+/**
+ * Tests `kvorum restore` and `kvorum recover` in-process: their output, the files they write and the input
+ * they reject.
+ */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { Command } from 'commander';
 import * as assert from 'uvu/assert';
@@ -36,7 +39,7 @@ const config = {
 
 const startOn = (path: string): Promise<Server> => startServer({ path, logger: silentLogger, config });
 
-/** What a command prints. */
+/** Runs a command and returns its stdout. */
 async function run(...args: string[]): Promise<string> {
   const program = new Command('kvorum').option('--endpoints <list>').option('--json');
   addRestore(program);
@@ -55,7 +58,7 @@ async function run(...args: string[]): Promise<string> {
   return printed;
 }
 
-/** An archive of one snapshot. */
+/** Writes a backup archive that holds one snapshot. */
 async function archiveOf(server: Server, directory: string): Promise<void> {
   const target = new DirectoryTarget(directory, realPorts());
   await target.prepare();
@@ -144,7 +147,7 @@ test('options that do not go together are refused with what is missing', async (
     assert.match((await failureOf(run(...words.split(' ')))).message, message, words);
 });
 
-/** Writes a directory of a disk in memory to the real one. */
+/** Copies a directory from an in-memory disk to the real file system. */
 async function writeOut(disk: MemoryDisk, from: string, to: string): Promise<void> {
   mkdirSync(to, { recursive: true });
   for (const name of await disk.list(from)) {

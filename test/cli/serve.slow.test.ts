@@ -1,4 +1,7 @@
-/** `kvorum serve`, `kvorum check` and `kvorum local` as processes: how they start, refuse to start and end, and damage that is found offline. */
+/**
+ * Tests `kvorum serve`, `check` and `local` as processes: startup, startup errors, shutdown and offline
+ * detection of corruption.
+ */
 import { closeSync, openSync, readdirSync, readFileSync, statSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -35,7 +38,6 @@ async function refused(args: string[], message: RegExp): Promise<Ended> {
   return ended;
 }
 
-/** Turns one bit of a file over. */
 function flipBit(file: string, offset: number): void {
   const byte = readFileSync(file)[offset]!;
   const fd = openSync(file, 'r+');
@@ -98,7 +100,8 @@ test('a wrong setting is named with what was given and what is allowed', async (
     refused(anywhere(`${data}/node`, '--id', '1'), /--id goes with --cluster/),
     refused(anywhere(`${data}/no-id`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/),
     refused(anywhere(`${data}/node`, '--cluster', '1=a:1', '--id', '1'), /ID=PEERHOST:PORT\/CLIENTHOST:PORT/),
-    // Founders are checked with the directory locked, so these commands cannot share one.
+    // The initial members are validated under the directory lock, so these commands need separate
+    // directories.
     refused(anywhere(`${data}/other`, '--cluster', '1=a:1/a:2', '--id', '2'), /node 2 is not in the list/),
     refused(anywhere(`${data}/node`, '--cluster', '1=a:1/a:2', '--join', 'a:2'), /exclude each other/),
     refused(['serve'], /required option '--data <directory>' not specified/),
@@ -153,7 +156,7 @@ test('check finds a directory sound, and one flipped bit in its log, its manifes
     const [damage] = JSON.parse((await kvorum(['check', data, '--json'])).stdout).damages;
     assert.is(damage.file, file);
     assert.ok(Math.abs(damage.offset - offset) < 300_000, `${damage.offset} is where ${offset} is`);
-    // A table is read when its keys are: a node starts, and the read fails.
+    // Tables are read on demand: with a corrupt table the node starts, and the read fails.
     if (file !== table) {
       const ended = await kvorum(anywhere(data));
       assert.is(ended.status, 1, 'a node does not start on it');

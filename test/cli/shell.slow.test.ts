@@ -1,4 +1,4 @@
-/** The command line as people use it in a shell: files, pipes, guesses, a server that is not there, completion. */
+/** Tests the CLI in a shell: redirects, pipes, guessed commands, an unreachable server and completion. */
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -27,7 +27,7 @@ test.before(async () => {
   node = await serve({ data: `${directory}/node`, clientPort: clientPort!, peerPort: peerPort!, config });
 });
 
-/** `kvorum` as a function of the shell. */
+/** Runs a bash script with `kvorum` defined as a shell function. */
 async function bash(script: string): Promise<{ stdout: string; stderr: string }> {
   const env = { ...process.env, KVORUM_ENDPOINTS: node.endpoint };
   const own = `kvorum() { ${process.execPath} ${MAIN} "$@"; }\nset -o pipefail\n`;

@@ -1,4 +1,4 @@
-/** How moments are typed on the command line. */
+/** Tests the parsing of command-line timestamps. */
 import * as assert from 'uvu/assert';
 import { parseTimestamp } from '../../src/cli/terminal/timestamps.ts';
 import { codeOf } from '../outcomes.ts';

@@ -1,4 +1,4 @@
-/** The tools behind `npm run sim`, `chaos`, `mutants` and `bench` explain themselves, and say which option is wrong. */
+/** Checks that `npm run sim`, `chaos`, `mutants` and `bench` print help and name an invalid option. */
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';

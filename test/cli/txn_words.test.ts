@@ -1,4 +1,4 @@
-/** The words of `kvorum txn` and of `--cluster`: what they mean, and what is refused with a message that shows the offending text. */
+/** Tests the argument syntax of `kvorum txn` and `--cluster`. Error messages must show the offending text. */
 
 import * as assert from 'uvu/assert';
 import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';

@@ -1,4 +1,4 @@
-/** What is printed as a key can be typed back as that key, and text is told apart from bytes. */
+/** Checks that a printed key parses back to the same key, and that text is distinguished from binary data. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { displayBytes, displayKey, parseKeyArgument } from '../../src/cli/terminal/output.ts';
@@ -20,7 +20,7 @@ test('text is shown as it is, anything else as base64', () => {
 });
 
 test('a key that was typed as text stays that text', () => {
-  // None of these is how a key is printed.
+  // None of these is the printed base64 form of a key.
   for (const typed of ['user/1', 'base64:', 'base64:dXNlcg==', 'base64:%', 'base64:/wA', 'BASE64:/wA='])
     assert.is(parseKeyArgument(typed), typed);
 });

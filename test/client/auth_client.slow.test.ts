@@ -1,4 +1,6 @@
-/** A client with a name: against fake nodes (what is said when), and against a real server (that it is enough). */
+/**
+ * Tests client authentication: the message sequence against fake nodes, and end to end against a real server.
+ */
 import * as fs from 'node:fs/promises';
 import * as os from 'node:os';
 import * as path from 'node:path';
@@ -110,7 +112,7 @@ test('a token is replaced before it ends, and a client that has nothing else is 
     while (auth.renewed < 3) await kv.put('a', '1');
     assert.equal([auth.authenticated, refusals], [1, []]);
 
-    // A function is asked again, whatever became of the token before.
+    // The client calls a token function again, regardless of why the previous token became invalid.
     let asked = 0;
     const ask = async (): Promise<string> => {
       asked++;
@@ -130,7 +132,7 @@ test('a token is replaced before it ends, and a client that has nothing else is 
     assert.is(await codeOf(() => connectWith({ endpoints, token: 'ann.0' }, realPorts())), 'AUTH_FAILED');
   }));
 
-/** Which nodes refuse calls for want of a name, and which take them, from now on. */
+/** Starts recording which nodes reject calls as unauthenticated and which accept them. */
 function tellingWhoChecks(nodes: readonly FakeNode[]): { refused: number[]; taken: number[] } {
   const told = { refused: [] as number[], taken: [] as number[] };
   for (const { service } of nodes) {
@@ -185,7 +187,7 @@ test('a call, a watch or a snapshot that was refused for want of a name goes on 
           await ask();
           assert.is(told.refused.length, 1, `${what}: refused by ${told.refused}`);
           assert.equal(told.taken, told.refused, what);
-          // The others are told as well, before the next round.
+          // Authenticate with the other nodes too before the next round.
           while (new Set(told.taken).size < nodes.length) await kv.get('a', { level: 'eventual' });
         }
       }
@@ -211,7 +213,7 @@ test('a node that cannot say who a client is does not hold it up: the call goes 
       };
       await kv.put('a', '2');
       assert.equal([told.refused, told.taken, unanswered], [[1], [2], 1]);
-      // One that never says so costs a call no more than its time.
+      // If authentication hangs, the call still ends at its timeout.
       auth.authenticate = () => new Promise(() => undefined);
       const late = codeOf(() => kv.put('a', '3', { timeoutMs: 300 }));
       assert.is(await late, 'TIMEOUT');
@@ -323,7 +325,7 @@ test('users and rights, from a program: on a server, and in this process', async
     await Promise.all(opened.map((kv) => kv.close()));
     await server.stop();
   }
-  // What is on its own disk is the process's own.
+  // An embedded store has full access to its own data without credentials.
   const store = await open({ path: directory });
   try {
     assert.equal(await store.auth.users(), ['robot', 'root']);

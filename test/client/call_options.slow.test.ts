@@ -1,6 +1,6 @@
 /**
- * `signal` and `timeoutMs` of every call, over both kinds of store: one in this process, and a client of a server. Each is tried while the store works and while it answers
- * nothing.
+ * Tests `signal` and `timeoutMs` of every call, on an embedded store and on a network client. Each is tested
+ * with a healthy store and with an unresponsive one.
  */
 import { getEventListeners } from 'node:events';
 import * as assert from 'uvu/assert';
@@ -19,18 +19,20 @@ import { sleep } from '../waiting.ts';
 import { EVERY_CALL, prepare, type StoreCall } from './every_call.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
-/** Nothing takes so long that was cancelled, or whose time is over. */
+/** A cancelled or timed-out call must end within this time. */
 const PROMPT_MS = 1_000;
 const HUGE = [2 ** 31, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY];
-/** How calls of the list end when nothing keeps them: some undo what others have done. */
+/**
+ * Possible outcomes of an uninterrupted call. Errors are included because some calls undo the work of others.
+ */
 const CARRIED_OUT = ['fine', 'LEASE_NOT_FOUND', 'COMPACTED', 'NOT_FOUND'];
 const TIMES_OVER = ['TIMEOUT', 'NO_LEADER', 'UNAVAILABLE'];
 
 interface Subject {
   readonly name: string;
-  /** A store that works. */
+  /** Calls `run` with a healthy store. */
   works(run: (store: Store) => Promise<void>): Promise<void>;
-  /** One that answers nothing that needs anybody else. */
+  /** Calls `run` with a store that hangs on every call that needs another node. */
   stuck(run: (store: Store) => Promise<void>): Promise<void>;
 }
 
@@ -63,7 +65,7 @@ const embedded: Subject = {
       try {
         await run(store);
       } finally {
-        // The other one keeps the lease of its lock alive.
+        // Close the leader's store too: it keeps the lease of its lock alive.
         await Promise.all([store.close(), leader.store.close()]);
       }
     } finally {
@@ -73,7 +75,7 @@ const embedded: Subject = {
 };
 
 async function withServer(run: (proxy: FaultyProxy, store: Store) => Promise<void>): Promise<void> {
-  // There first, so that the server can name it as its own address: the client then knows no other way.
+  // Start the proxy first, so that the server can advertise its address. The client then cannot bypass it.
   const proxy = await FaultyProxy.start('');
   const [clientPort] = await freePorts(1);
   const clientListen = `127.0.0.1:${clientPort}`;
@@ -111,7 +113,7 @@ const clustered: Subject = {
 
 type Outcome = { readonly value: unknown } | { readonly error: KvError };
 
-/** What became of a call, which must be soon. Anything but a KvError is a failure of the test. */
+/** Returns the outcome of a call. Fails the test if the call is slow or throws anything but a KvError. */
 async function outcome(call: StoreCall, store: Store, options: CallOptions, when: string): Promise<Outcome> {
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<never>((_resolve, reject) => {
@@ -133,7 +135,7 @@ async function outcome(call: StoreCall, store: Store, options: CallOptions, when
 
 const codeOf = (one: Outcome): string => ('error' in one ? one.error.code : 'fine');
 
-/** Runs `look` for every call, and tells of all that are wrong at once. */
+/** Runs `look` for every call and reports all problems together. */
 async function eachCall(look: (call: StoreCall) => Promise<string | undefined>): Promise<void> {
   const wrong: string[] = [];
   for (const call of EVERY_CALL) {
@@ -143,7 +145,7 @@ async function eachCall(look: (call: StoreCall) => Promise<string | undefined>):
   assert.equal(wrong, []);
 }
 
-/** undefined: the call ended as one that was cancelled does. */
+/** Returns undefined if the call ended as a cancelled call should, and describes the problem otherwise. */
 function cancelledWrongly(call: StoreCall, ended: Outcome): string | undefined {
   const code = codeOf(ended);
   return code === (call.endsQuietly ? 'fine' : 'CANCELLED') ? undefined : `ended with ${code}`;
@@ -158,7 +160,7 @@ const unhandled: unknown[] = [];
 process.on('unhandledRejection', (error) => unhandled.push(error));
 
 async function noneUnhandled(): Promise<void> {
-  // Node reports them after a turn of the event loop.
+  // Node reports unhandled rejections after a turn of the event loop.
   for (let i = 0; i < 3; i++) await new Promise((resolve) => setImmediate(resolve));
   assert.equal(unhandled.splice(0).map(String), []);
 }
@@ -218,7 +220,7 @@ for (const { name, works, stuck } of [embedded, clustered]) {
         const controller = new AbortController();
         const { signal } = controller;
         const ending = outcome(call, store, { signal, timeoutMs: 60_000 }, 'aborted while it waits');
-        // Long enough for whatever is done at once.
+        // Let calls that do not block finish.
         await sleep(5);
         controller.abort();
         const ended = await ending;

@@ -1,4 +1,7 @@
-/** Ranges, counts, transactions and reads of the past, through the public store: in this process and over TCP alike. */
+/**
+ * Tests ranges, counts, transactions and historical reads through the public store, both embedded and over
+ * TCP.
+ */
 
 import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
@@ -27,7 +30,7 @@ test.after(async () => {
   await one.stop();
 });
 
-/** With keys of its own for each kind of store. */
+/** Defines a test that runs on both kinds of store, each with its own key prefix. */
 function onBoth(name: string, run: (store: Store, prefix: string) => Promise<void>): void {
   test(name, async () => {
     for (const { name: kind, store } of stores) {
@@ -41,7 +44,7 @@ function onBoth(name: string, run: (store: Store, prefix: string) => Promise<voi
   });
 }
 
-/** a to e, with values 5 to 1; a written last, c twice. */
+/** Writes the keys a to e with the values 5 to 1. Key a is written last, and c twice. */
 async function five(store: Store, prefix: string): Promise<number[]> {
   const revisions: number[] = [];
   const write = async (name: string, value: string): Promise<void> => {
@@ -189,7 +192,8 @@ onBoth(
     if (range?.type !== 'range') throw new Error('no range');
     assert.equal([keys(range.entries).replaceAll(prefix, ''), range.more, range.count], ['e d', true, 5]);
     if (nested?.type !== 'txn') throw new Error('no txn');
-    // Comparisons see the store as it was before the whole, operations what those before them wrote.
+    // Comparisons see the state before the outermost transaction. Operations see the writes of earlier
+    // operations.
     assert.is(nested.succeeded, false);
     const [got, removed, inner] = nested.results;
     assert.is(got?.type === 'get' && text(got.entry?.value), 'new');
@@ -222,7 +226,7 @@ onBoth('the past is read by revision and by time, by every read', async (store, 
   await store.put(key, 'old');
   const before = one.server.service.status().revision;
   const { revision } = await store.put(`${prefix}l`, 'old');
-  // A second of the store's clock: what is written later is later than this.
+  // Let a second pass on the store's clock, so that the next writes fall after `atTimeMs`.
   const atTimeMs = await timeOf(store, revision);
   await until(() => Date.now() > atTimeMs + 1_100);
   await store.put(key, 'new');
@@ -244,7 +248,7 @@ onBoth('the past is read by revision and by time, by every read', async (store, 
   );
 });
 
-/** The store's time when it had come to a revision, and nothing more: looked for with reads. */
+/** Polls with reads to find a time at which the store was at exactly `revision`. */
 async function timeOf(store: Store, revision: number): Promise<number> {
   for (;;) {
     const now = Date.now();

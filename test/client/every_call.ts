@@ -1,24 +1,24 @@
-/** Every call of a store that takes a signal and a time-out, for tests that hold for all of them. */
+/** Lists every store call that takes a signal and a timeout, for tests that cover them all. */
 import type { CallOptions, Store } from '../../src/client/types/store_types.ts';
 
 export interface StoreCall {
   readonly name: string;
   /** Changes the store. */
   readonly writes?: boolean;
-  /** Ends quietly with its signal. */
+  /** Ends without an error when its signal aborts. */
   readonly endsQuietly?: boolean;
-  /** Without a signal or a time-out it waits for something to happen. */
+  /** Blocks until an event occurs, unless it is aborted or times out. */
   readonly waits?: boolean;
   run(store: Store, options: CallOptions): Promise<unknown>;
 }
 
-/** Of an iterable: all of it, or its first step. */
+/** Returns the first item of an iterable, or undefined if it is empty. */
 async function first(iterable: AsyncIterable<unknown>): Promise<unknown> {
   for await (const one of iterable) return one;
   return undefined;
 }
 
-/** Names and ids that no two calls share. */
+/** Counter for unique names and ids. */
 let lastName = 0;
 const fresh = (): string => `n${++lastName}`;
 
@@ -119,7 +119,7 @@ const admin: StoreCall[] = [
 
 export const EVERY_CALL: readonly StoreCall[] = [...data, ...leases, ...admin];
 
-/** What the calls expect to be there. */
+/** Creates the key, lease, lock, user and role that the calls expect. */
 export async function prepare(store: Store): Promise<void> {
   await store.put('k', 'v');
   await store.leases.grant({ ttlMs: 600_000, id: 2n });

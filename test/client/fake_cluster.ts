@@ -1,4 +1,6 @@
-/** Nodes with fake services over one store, each behind a proxy that can misbehave, and clients of theirs. */
+/**
+ * A fake cluster for client tests. Its nodes share one store, and each sits behind a fault-injecting proxy.
+ */
 import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
 import { connectWith } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
@@ -14,7 +16,7 @@ export interface FakeNode {
   readonly proxy: FaultyProxy;
 }
 
-/** Nodes over one store, each behind a proxy; the first leads. */
+/** Calls `run` with `count` nodes that share one store, each behind a proxy. The first node is the leader. */
 export async function withCluster(
   count: number,
   run: (nodes: FakeNode[], store: FakeStore, open: (timeoutMs?: number) => Promise<Store>) => Promise<void>,
@@ -48,7 +50,6 @@ export async function withCluster(
   }
 }
 
-/** A node as a member. */
 export function memberOf({ service, proxy }: FakeNode): MemberInfo {
   const { id, store } = service;
   return {
@@ -61,7 +62,7 @@ export function memberOf({ service, proxy }: FakeNode): MemberInfo {
   };
 }
 
-/** Waits until the client has used a connection to a node other than the one it was given. */
+/** Issues reads until the client connects to `node`, which is not its initial endpoint. */
 export async function connectedTo(kv: Store, node: FakeNode): Promise<void> {
   while (node.door.connections() === 0) await kv.get('any', { level: 'eventual' });
 }

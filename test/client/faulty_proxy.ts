@@ -1,12 +1,12 @@
-/** A TCP proxy that a test can make misbehave: it cuts, swallows or stops what passes. */
+/** A fault-injecting TCP proxy. Tests use it to cut connections and to drop or block traffic. */
 import { connect, createServer, type Server, type Socket } from 'node:net';
 
 export class FaultyProxy {
   address = '';
   target: string;
-  /** Called with each chunk from the client before it is passed on; false swallows it. */
+  /** Called with each chunk from the client before it is forwarded. Return false to drop the chunk. */
   toServer: (chunk: Uint8Array) => boolean = () => true;
-  /** Called with each chunk from the server; false swallows it. */
+  /** Called with each chunk from the server. Return false to drop the chunk. */
   toClient: (chunk: Uint8Array) => boolean = () => true;
   connectionsMade = 0;
   private readonly sockets = new Set<Socket>();

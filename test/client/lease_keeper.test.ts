@@ -1,4 +1,7 @@
-/** What keeps a lease alive, in virtual time: when it renews, what it does with failures, and when it gives the lease up for lost. */
+/**
+ * Tests `LeaseKeeper` in virtual time: when it renews, how it handles failures and when it reports the lease
+ * as lost.
+ */
 
 import * as assert from 'uvu/assert';
 import { LeaseKeeper } from '../../src/client/locks/lease_keeper.ts';
@@ -10,7 +13,7 @@ import { test } from '../suite.ts';
 
 const TTL_MS = 9_000;
 
-/** Time that goes on only when it is told to. */
+/** A test environment with a manually advanced clock. */
 class World {
   nowMs = 1_000;
   readonly asked: { readonly atMs: number; readonly timeoutMs: number | undefined }[] = [];
@@ -36,7 +39,7 @@ class World {
     return new LeaseKeeper({ calls, ports: this.#ports(), closed: closed.signal, id: 7n, ttlMs, sentAtMs });
   }
 
-  /** Runs what is due until then, and what follows from it. */
+  /** Advances the clock to `endMs` and runs all due timers, including those scheduled on the way. */
   async until(endMs: number): Promise<void> {
     for (;;) {
       await new Promise((resolve) => setImmediate(resolve));
@@ -58,7 +61,7 @@ class World {
       timers: {
         ...real.timers,
         after: (delayMs, run) => {
-          // As Node's: longer ones come at once.
+          // Node fires timers with a longer delay immediately.
           assert.ok(delayMs < 2 ** 31, `a timer of ${delayMs} ms`);
           const id = ++this.#last;
           this.#timers.set(id, { atMs: this.nowMs + delayMs, run });

@@ -1,4 +1,7 @@
-/** Leases, locks and elections of the public store over real nodes in one process: contenders, losses, and the change of leaders. */
+/**
+ * Tests leases, locks and elections of the public store on real in-process nodes: contention, lease loss and
+ * leader changes.
+ */
 
 import * as assert from 'uvu/assert';
 import type { ElectionLeader, Lock } from '../../src/client/types/lock_types.ts';
@@ -66,7 +69,7 @@ test('a lease that is kept alive stays; closed, it ends; revoked by another, its
     const { id } = await store.leases.grant({ ttlMs: 300 });
     const kept = await store.leases.keepAlive(id);
     await store.put('k', 'v', { lease: id });
-    // Wait for some lives of the lease.
+    // Wait for several lease TTLs.
     await sleep(1_000);
     assert.is(text(await store.get('k')), 'v');
     assert.not(kept.signal.aborted);
@@ -91,7 +94,7 @@ test('two contend for a lock: one has it at a time, in order, with growing fence
     const third = leader.store.lock('job', { ttlMs: 60_000 });
     assert.ok(await pending(third));
     assert.is(text(first.key), `job/${first.lease.toString(16)}`);
-    // What is done under the lock compares the fence.
+    // Writes under the lock check the fencing token.
     const guarded = (lock: Lock, value: string) =>
       leader.store.txn({ compare: [lock.held], then: [{ type: 'put', key: 'done', value }] });
     assert.ok((await guarded(first, 'first')).succeeded);
@@ -167,7 +170,7 @@ test('a lock is lost with its lease, or its key, and the holder hears of it at o
     await next.release();
     await first.release();
     assert.equal(await store.leases.list(), []);
-    // A place that is lost while waiting.
+    // A waiter loses its lease while it is in the queue.
     const holder = await store.lock('l');
     const waiter = codeOf(store.lock('l', { ttlMs: 600 }));
     await until(async () => (await store.leases.list()).length === 2, 'the lease of the waiter');
@@ -187,7 +190,7 @@ test('a lock is held through the death of the leader', async () => {
     assert.ok(await pending(other));
     lab.crash(leader.id);
     await lab.leader();
-    // Wait for more than a life of the lease.
+    // Wait for longer than the lease TTL.
     await sleep(4_000);
     assert.not(lock.signal.aborted, String(lock.signal.reason));
     const held = await store.txn({ compare: [lock.held], then: [{ type: 'get', key: lock.key }] });

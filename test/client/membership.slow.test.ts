@@ -1,4 +1,7 @@
-/** The client follows the members of the cluster: it is told of changes, leaves former members, and finds its way back when what it was told was old. */
+/**
+ * Tests how the client tracks membership: it is notified of changes, disconnects from removed members and
+ * recovers from a stale member list.
+ */
 
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
@@ -31,10 +34,10 @@ test('a client that no node tells of changes asks no more often than it must', (
     await kv.put('k', 'v');
     await until(() => asked(only!) > 0);
     const before = asked(only!);
-    // Twice the time within which a door would tell.
+    // Twice the time that a door needs to announce a membership change.
     const endMs = testPorts.clock.monotonicMs() + 2_200;
     while (testPorts.clock.monotonicMs() < endMs) await kv.get('k');
-    // One more: where the machine is so busy that the first went unanswered.
+    // Allow one retry: on a busy machine the first request may go unanswered.
     assert.ok(asked(only!) - before <= 1, `asked ${asked(only!) - before} times`);
   }));
 
@@ -43,7 +46,7 @@ test('a member that an answer left out is asked again when nobody else is there'
     const kv = await open();
     await kv.put('k', 'v');
     await connectedTo(kv, second!);
-    // As a leader says that has been cut off since before the second one joined.
+    // Simulates the member list of a leader that was partitioned before the second node joined.
     store.members = [memberOf(first!)];
     await until(() => second!.door.connections() === 0);
     store.members = [memberOf(second!)];

@@ -1,4 +1,7 @@
-/** Options as people type them: what is misspelt, or called as in other stores, is refused with the right word, and never means "everything". */
+/**
+ * Tests option names that are misspelt or borrowed from other stores. The store must reject them and suggest
+ * the right name, and never treat them as "all keys".
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,7 +11,7 @@ import { KvError } from '../../src/errors.ts';
 import { open } from '../../src/index.ts';
 import { test } from '../suite.ts';
 
-/** As in plain JavaScript, where no compiler looks. */
+/** Disables type checks, to simulate a plain JavaScript caller. */
 // biome-ignore lint/suspicious/noExplicitAny: that is the point
 type Loose = any;
 

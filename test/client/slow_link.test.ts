@@ -1,11 +1,14 @@
-/** Large values over slow links, in virtual time: an attempt is late when nothing moves, not when it takes long. */
+/**
+ * Tests large values over slow links, in virtual time. An attempt times out only when the transfer stalls,
+ * however long it takes.
+ */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
 import { withSlowLink } from './slow_link.ts';
 
 const MIB = 1024 * 1024;
-/** 16 and 1 Mbit/s. */
+/** Link speeds in bytes per millisecond: 16 Mbit/s and 1 Mbit/s. */
 const SLOW = 2_000;
 const VERY_SLOW = 125;
 const value = new Uint8Array(8 * MIB).fill(118);

@@ -1,7 +1,8 @@
 /**
- * A client and a node in virtual time, with a link between them that carries so many bytes a second each way.
+ * Connects a client and a node in virtual time, over a link with limited bandwidth in each direction.
  *
- * What is written is buffered without a bound, as by an operating system with large socket buffers: the sender never sees how much has arrived.
+ * Writes are buffered without limit, as with large socket buffers, so the sender cannot see how much has
+ * arrived.
  */
 import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
@@ -20,9 +21,9 @@ const CHUNK_BYTES = 16 * 1024;
 const DEADLINE_MS = 600_000;
 
 export interface SlowLink {
-  /** Bytes a millisecond; 0: nothing passes. */
+  /** Bandwidth in bytes per millisecond. 0 blocks all traffic. */
   rate: number;
-  /** Bytes that have arrived at the node, and at the client. */
+  /** Bytes delivered to the node (`up`) and to the client (`down`). */
   readonly carried: { up: number; down: number };
   readonly connections: number;
   readonly service: FakeService;
@@ -106,7 +107,7 @@ class SlowStream implements ByteStream {
   }
 }
 
-/** Runs `body` with a store over such a link. */
+/** Runs `body` with a store that is connected over a slow link. */
 export async function withSlowLink(
   bytesPerMs: number,
   body: (link: SlowLink) => Promise<void>,

@@ -1,4 +1,7 @@
-/** Snapshots through the public store: whole ones that restore, slow readers, streams that break off, and what is left on the disk then. */
+/**
+ * Tests snapshots through the public store: restore, slow readers, interrupted streams and the files they
+ * leave on disk.
+ */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -29,7 +32,7 @@ async function inDirectory(run: (directory: string) => Promise<void>): Promise<v
   }
 }
 
-/** `count` chunks that are handed out as they are asked for. */
+/** Returns a snapshot stream that produces `count` chunks on demand. */
 function chunksOf(count: number, onChunk: (at: number) => void | Promise<void>): SnapshotStream {
   async function* chunks(): AsyncGenerator<Uint8Array> {
     for (let at = 0; at < count; at++) {
@@ -86,7 +89,7 @@ test('a client that does not read holds the node back, and gets every byte when 
     const { revision, sizeBytes, chunks } = await client.snapshot();
     assert.equal([revision, sizeBytes], [9, count * CHUNK]);
     await until(() => pulled >= 16);
-    // Other calls are answered meanwhile; each is a turn in which the node could have read on.
+    // Other calls still succeed. Each one is a chance for the node to read further ahead.
     for (let i = 0; i < 50; i++) await client.put('a', String(i));
     assert.ok(pulled <= 20, `${pulled} chunks for a window of 16`);
     let taken = 0;
@@ -108,7 +111,7 @@ test('a snapshot that breaks off says so, and leaves the file that was there', (
         await saveSnapshot(new NodeDisk(), { path, directory, sizeBytes, chunks });
       };
       writeFileSync(join(directory, 'old'), 'old');
-      // The node gives up.
+      // The node aborts the stream.
       node!.service.snapshot = async () =>
         chunksOf(50, (at) => {
           if (at === 30) throw new KvError('UNAVAILABLE', 'newer snapshots have replaced this one');
@@ -121,7 +124,7 @@ test('a snapshot that breaks off says so, and leaves the file that was there', (
           if (at === 20) node!.proxy.cut();
         });
       await rejects(save('old'), 'UNAVAILABLE');
-      // Bytes that are no snapshot.
+      // The data is not a valid snapshot.
       node!.service.snapshot = async () => chunksOf(2, () => undefined);
       await rejects(save('new'), 'CORRUPT');
       assert.equal(readdirSync(directory), ['old']);

@@ -1,4 +1,4 @@
-/** The store over a channel in the same process: what it checks, what it encodes, and how it deals with sessions. */
+/** Tests the store over an in-process channel: validation, encoding and session handling. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { jsonCodec, stringCodec } from '../../src/client/codecs.ts';
@@ -28,13 +28,13 @@ import { test } from '../suite.ts';
 
 const limits = { maxKeyBytes: 16, maxValueBytes: 32, maxTxnOperations: 3 };
 
-/** Straight to a fake store; remembers what it was asked. */
+/** A channel that calls a fake store directly and records the requests. */
 class DirectChannel implements Channel {
   readonly needsSession: boolean;
   readonly store = new FakeStore();
   readonly commands: Command[] = [];
   readonly reads: (GetRequest | ScanPageRequest)[] = [];
-  /** Fails the next writes. */
+  /** Errors that the next writes throw, in order. */
   readonly failures: KvError[] = [];
   answer: ((command: Command) => CommandResult) | undefined;
   closed = 0;

@@ -1,4 +1,7 @@
-/** The client over real sockets against fake nodes: fail-over, retries that apply once, streams that resume, bounds and time-outs. */
+/**
+ * The client over real sockets against fake nodes: fail-over, retries that apply once, streams that resume,
+ * bounds and time-outs.
+ */
 
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
@@ -86,7 +89,7 @@ test('a write whose answer is lost is repeated and applied once', () =>
     const kv = await open();
     await kv.put('n', '0');
     let cuts = 0;
-    // The connection dies each time when the node has answered and the client has not heard it.
+    // Cut the connection after the node responds but before the client receives the response.
     proxy.toClient = () => {
       if (store.revision <= cuts + 1 || cuts >= 5) return true;
       cuts++;
@@ -131,7 +134,7 @@ test('a first write that runs out of time says what kept it from its session', (
       return String(error);
     };
     assert.match(await failureOf(), /no answer in time; .* NO_LEADER: an election is under way/);
-    // Others share the opening, and may have less time.
+    // Other calls wait for the same session to open, and may have a shorter timeout.
     assert.match(await failureOf(50), /no session for writes could be opened in time/);
   }));
 
@@ -216,7 +219,7 @@ test('a node that goes silent is noticed and its calls are answered elsewhere', 
     const kv = await open();
     await kv.put('a', '1');
     await until(() => nodes[1]!.door.connections() > 0);
-    // Half-open: nothing passes any longer, and nothing is closed.
+    // Simulate a half-open connection: drop all traffic but keep the sockets open.
     nodes[0]!.proxy.toServer = () => false;
     nodes[0]!.proxy.toClient = () => false;
     const started = testPorts.clock.monotonicMs();
@@ -266,7 +269,8 @@ test('a watcher that does not consume holds the node back instead of growing', (
       return true;
     };
     for (let i = 2; i <= 64; i++) assert.is((await iterator.next()).value!.revision, i);
-    // Of 16 MB, only the window of 4 MB (and what the kernel held) had been sent before they were asked for.
+    // Before the client started reading, the node had sent only the 4 MB window (plus kernel buffers) of the
+    // 16 MB.
     assert.ok(passed > 6 << 20, `${passed} bytes came later`);
     await iterator.return?.(undefined);
   }));
@@ -387,7 +391,7 @@ test('the admin client speaks every administrative request', () =>
       assert.ok(service.calls.includes(call), call);
     assert.is(await admin.moveLeader(), 2);
     assert.ok(service.calls.includes('memberPromote 9') && service.calls.includes('memberRemove 8'));
-    // A change with an unknown outcome is not repeated.
+    // The client does not retry a membership change whose outcome is unknown.
     service.before = (name) => {
       if (!name.startsWith('memberRemove')) return;
       proxy.cut();

@@ -1,4 +1,6 @@
-/** One client connection against a node that misbehaves: whatever it sends, every call is told an outcome. */
+/**
+ * Tests one client connection against a misbehaving node. Every call must settle, whatever the node sends.
+ */
 import { createServer, type Socket } from 'node:net';
 import * as assert from 'uvu/assert';
 import {
@@ -48,7 +50,10 @@ interface Heard {
   readonly leaders: number[];
 }
 
-/** A server that answers HELLO with WELCOME (unless `answer` does) and everything else with `answer`. */
+/**
+ * Runs a server that passes requests to `answer`. It responds to HELLO with WELCOME itself, unless `greet` is
+ * false.
+ */
 async function withServer(
   answer: Answer,
   run: (connect: () => Promise<TcpConnection>, heard: Heard) => Promise<void>,
@@ -99,7 +104,7 @@ async function withServer(
   }
 }
 
-/** A call and the error or bytes it ends with. */
+/** Sends one call. Resolves with the response bytes or rejects with the call's error. */
 function call(
   connection: TcpConnection,
   changes = true,

@@ -1,4 +1,7 @@
-/** The Helm chart and the plain manifests: valid for several sets of values, typed as Kubernetes has them, in step with each other, and free of what breaks clusters of this kind. */
+/**
+ * Tests the Helm chart and the plain manifests. They must be valid for several sets of values, match the
+ * Kubernetes types, agree with each other and avoid settings that break Raft clusters.
+ */
 // needs: helm
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -12,7 +15,7 @@ import { test } from '../suite.ts';
 import { type Manifest, manifestsIn, ROOT, render, runHelm, typeErrors } from './chart.ts';
 
 const PLAIN = 'deploy/kubernetes/kvorum.yaml';
-/** What Helm says of itself has no place in manifests that are applied without it. */
+/** Matches Helm's own comments and labels, which do not belong in the plain manifests. */
 const HELMS_OWN = /^(?:# Source: .*|.*app\.kubernetes\.io\/managed-by: Helm|.*helm\.sh\/chart: .*)\n/gm;
 
 const ALL = {

@@ -1,4 +1,4 @@
-/** The Helm chart, rendered by the real Helm: no cluster is asked. */
+/** Renders the Helm chart with the real Helm binary, without contacting a cluster. */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 export const CHART = join(ROOT, 'deploy/helm/kvorum');
 const LIMIT_MS = 60_000;
 
-/** Every version of an API that the chart uses, and where its types are. */
+/** Maps each API version in the chart to its module in `kubernetes-types`. */
 const TYPES: Readonly<Record<string, string>> = {
   v1: 'core/v1',
   'apps/v1': 'apps/v1',
@@ -29,7 +29,7 @@ export interface Run {
   readonly output: string;
 }
 
-/** @param values as `--values` takes them */
+/** @param values the contents of the `--values` file */
 export function runHelm(helm: string, command: 'lint' | 'template', values: object = {}): Run {
   const home = mkdtempSync(join(ROOT, 'build/helm-'));
   try {
@@ -45,7 +45,7 @@ export function runHelm(helm: string, command: 'lint' | 'template', values: obje
   }
 }
 
-/** @throws Error where Helm refuses the values */
+/** @throws Error if Helm rejects the values */
 export function render(helm: string, values: object = {}): Manifest[] {
   const { status, output } = runHelm(helm, 'template', values);
   if (status !== 0) throw new Error(output);
@@ -59,7 +59,10 @@ export const manifestsIn = (text: string): Manifest[] =>
     return value === null ? [] : [value as Manifest];
   });
 
-/** What the compiler says of manifests, each as a constant of its type; empty: nothing. Kinds of others than Kubernetes have no types and are left out. */
+/**
+ * Type-checks the manifests and returns the compiler errors, or an empty string. Skips custom resources,
+ * which have no types.
+ */
 export function typeErrors(manifests: readonly Manifest[]): string {
   const folder = join(ROOT, 'build/manifests');
   mkdirSync(folder, { recursive: true });

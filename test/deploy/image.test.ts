@@ -1,4 +1,7 @@
-/** The Dockerfile and compose.yaml, without a container engine: their variables are settings, their health checks tell well from ill, and the builder is sent little. */
+/**
+ * Tests the Dockerfile and compose.yaml without a container engine: environment variables are valid settings,
+ * health checks detect an unhealthy node, and the build context is small.
+ */
 import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -27,7 +30,7 @@ const compose: { services: Record<string, Service>; volumes: Record<string, null
   { merge: true },
 );
 
-/** Runs a health check against a node that answers with `status`; gives its exit code. */
+/** Runs a health check against a stub node that responds with `status`. Returns the exit code. */
 async function checkHealth(command: readonly string[], path: string, status: number): Promise<number | null> {
   const server = createServer((request, response) =>
     response.writeHead(request.url === path ? status : 404).end(),

@@ -1,4 +1,7 @@
-/** What the Dockerfile puts into the image, without a container engine: its files in a folder, its variables, and its command. */
+/**
+ * Emulates the Docker image without a container engine: its files in a directory, its environment and its
+ * command.
+ */
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -11,17 +14,17 @@ interface Package {
 }
 
 export interface Image {
-  /** Stands for `/`. */
+  /** The directory that acts as `/`. */
   readonly root: string;
-  /** With what ENV sets. */
+  /** The variables that ENV sets. */
   readonly variables: Readonly<Record<string, string>>;
-  /** ENTRYPOINT. */
+  /** The ENTRYPOINT command. */
   readonly entry: readonly string[];
-  /** USER: also the group. */
+  /** The id from USER, also used as the group id. */
   readonly user: number;
 }
 
-/** The last stage of the Dockerfile, whose instructions are joined where they go over several lines. */
+/** Returns the instructions of the Dockerfile's last stage, with continuation lines joined. */
 export function lastStage(): string[] {
   const text = readFileSync(join(ROOT, 'Dockerfile'), 'utf8').replaceAll(/^#.*\n/gm, '');
   return text
@@ -37,7 +40,7 @@ export function instruction(instructions: readonly string[], name: string): stri
   return line.slice(name.length + 1);
 }
 
-/** Copies what the COPY instructions name: what was built, and the packages that `npm prune` leaves. */
+/** Emulates the COPY instructions: copies the build output and the packages that remain after `npm prune`. */
 export function makeImage(): Image {
   const instructions = lastStage();
   const root = mkdtempSync(join(tmpdir(), 'kvorum-image-'));

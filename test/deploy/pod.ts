@@ -1,7 +1,8 @@
 /**
- * Pods of a StatefulSet without Kubernetes: processes with the command, the variables and the volumes of its manifest, each at an address of its own on the loopback network.
+ * Emulates the pods of a StatefulSet without Kubernetes. Each is a process with the manifest's command,
+ * environment and volumes, on its own loopback address.
  *
- * Root runs them as the image's user, and as the first process of a PID namespace, as a container's is.
+ * If the test runs as root, a pod runs as the image's user and as PID 1 of a PID namespace, like a container.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { chownSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -14,7 +15,7 @@ import type { Image } from './image.ts';
 const NAMESPACE = 'stores';
 const ANY_HOST = '0.0.0.0';
 
-/** Names that only a cluster's DNS knows, for Node.js in a pod. */
+/** A script that lets Node.js in a pod resolve the cluster's DNS names. */
 const HOSTS = `
 import dns from 'node:dns';
 import { syncBuiltinESMExports } from 'node:module';
@@ -29,17 +30,17 @@ syncBuiltinESMExports();
 export interface Pods {
   readonly image: Image;
   readonly set: StatefulSet;
-  /** Of the pod with that number. */
+  /** Returns the address of the pod with this ordinal. */
   address(pod: number): string;
-  /** Has a folder for each config map and secret. */
+  /** A directory with one subdirectory per config map and secret. */
   readonly files: string;
 }
 
-/** Whether the image's user can run programs of this machine. */
+/** Returns true if the image's user can read and enter `path` and all its parents. */
 const isReachable = (path: string): boolean =>
   (statSync(path).mode & 0o005) === 0o005 && (path === '/' || isReachable(dirname(path)));
 
-/** What a kubelet gives the group of the pod: it may read secrets, and nobody else may. */
+/** Writes a secret as the kubelet does: readable by the pod's group, but not by others. */
 export function writeSecret(folder: string, files: Readonly<Record<string, string>>, group: number): void {
   mkdirSync(folder, { recursive: true });
   for (const [name, text] of Object.entries(files)) {
@@ -98,7 +99,7 @@ export class Pod {
     this.#ended = new Promise((resolve) => child.on('close', resolve));
   }
 
-  /** Gives the exit code. */
+  /** Resolves with the exit code. */
   get ended(): Promise<number | null> {
     return this.#ended;
   }
@@ -116,7 +117,7 @@ export class Pod {
     rmSync(this.#volume, { recursive: true });
   }
 
-  /** A page for probes: its status and text; undefined: nobody answers. */
+  /** Fetches a probe endpoint. Returns its status and body, or undefined if the pod is unreachable. */
   async probe(page: string): Promise<readonly [number, string] | undefined> {
     const port = this.#pods.set.spec!.template.spec!.containers[0]!.ports!.find(
       ({ name }) => name === 'probes',
@@ -125,7 +126,7 @@ export class Pod {
       const answer = await fetch(`http://${this.address}:${port!.containerPort}${page}`);
       return [answer.status, await answer.text()];
     } catch {
-      // The pod has not begun to listen, or has ended.
+      // The pod is not listening yet, or has exited.
       return undefined;
     }
   }

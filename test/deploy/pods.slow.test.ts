@@ -1,4 +1,8 @@
-/** The life of a cluster on Kubernetes, with the image's command and the manifests' variables: founders that start together, a pod that dies, one that is stopped, one that joins, one that loses its volume. */
+/**
+ * Tests a cluster's lifecycle on emulated Kubernetes, with the image's command and the manifests'
+ * environment. The initial members start together. Then one pod crashes, one is stopped, one joins and one
+ * loses its volume.
+ */
 // needs: helm
 // waits: for elections, for clients that are given time to leave, and for new members to catch up
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -22,7 +26,7 @@ const THROUGH = 'kvorum.stores.svc:7400';
 interface Cluster {
   readonly pods: readonly Pod[];
   readonly image: Image;
-  /** Of the config maps and secrets that pods mount. */
+  /** The directory that holds the config maps and secrets that pods mount. */
   readonly files: string;
   readonly graceMs: number;
   mayJoin(pod: Pod): void;
@@ -59,7 +63,7 @@ async function ready(pod: Pod): Promise<void> {
 }
 
 test('a cluster lives through all that its pods go through', async () => {
-  // Only Linux has all of 127.0.0.0/8.
+  // Only Linux routes all of 127.0.0.0/8 to loopback.
   if (process.platform !== 'linux') return;
   const { pods, graceMs, mayJoin } = clusterOf(manifestsIn(readFileSync(PLAIN, 'utf8')), 4);
   const [first, second, third, fourth] = pods as [Pod, Pod, Pod, Pod];

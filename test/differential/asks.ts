@@ -1,10 +1,11 @@
 /**
- * What a differential test asks of a server of etcd's API, as plain data: it prints as JSON, and the same data serve for either server.
+ * Requests of the etcd differential test, as plain data that prints as JSON and works for either server.
  *
- * Texts stand for bytes and numbers for identities. What differs between two servers by right is written relative to the run and mapped on the way (`Mapping`):
- * - revisions above 0 count from three below the revision at which the run began, so that 1 and 2 lie below what is compacted then;
- * - leases whose ids the server chose are -1000, -1001, ... in the order in which they were granted;
- * - ids of cluster and member, terms and tokens are only looked at for being there, and so are names, addresses, sizes and hashes.
+ * Strings represent bytes, and numbers represent ids. Values that legitimately differ between servers are
+ * written relative to the run and translated by `Mapping`:
+ * - Positive revisions count from three below the run's start revision, so 1 and 2 are already compacted.
+ * - Leases with server-chosen ids are -1000, -1001, ... in grant order.
+ * - Cluster and member ids, terms, tokens, names, addresses, sizes and hashes are only checked for presence.
  */
 import type { AnyMessageType, FieldKind, GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts';
 import { isZero } from '../../src/api/grpc/protobuf/message_type.ts';
@@ -14,27 +15,30 @@ export type Plain = string | number | boolean | readonly Plain[] | { readonly [n
 export interface Ask {
   /** Service and method: `KV/Range`. */
   readonly call: string;
-  /** By the names of the fields; what is left out has its default. */
+  /** Field values by name. Omitted fields take their defaults. */
   readonly message: { readonly [name: string]: Plain };
-  /** Whose token goes with it, if there is one; `stranger` has one that nobody gave, `ann-before` the one that ann had before her newest. */
+  /**
+   * The user whose token is sent, if any. `stranger` sends a token that was never issued. `ann-before` sends
+   * ann's previous token.
+   */
   readonly as?: string;
-  /** Asked through the JSON gateway: with numbers as numbers, and a field that nobody knows. */
+  /** Sends the request through the JSON gateway, with unquoted numbers and an unknown field. */
   readonly json?: boolean;
-  /** Whether it says that it wants no answer from a server that is cut off. */
+  /** If true, the request requires the server to have a leader. */
   readonly needsLeader?: boolean | undefined;
 }
 
-/** What a server answered: a message, or a status. */
+/** A server's response: a message or an error status. */
 export type Answer = { readonly message: Plain } | { readonly code: number; readonly text: string };
 
 const REVISIONS = new Set([
   ...['revision', 'create_revision', 'mod_revision', 'start_revision', 'compact_revision'],
   ...['min_mod_revision', 'max_mod_revision', 'min_create_revision', 'max_create_revision'],
 ]);
-/** Fields that hold the id of a lease, beside `ID` of messages about leases. */
+/** Fields that hold a lease id, in addition to `ID` in lease messages. */
 const LEASES = new Set(['lease']);
 const PRESENT = new Set(['cluster_id', 'member_id', 'raft_term', 'token']);
-/** The same of single types. */
+/** Fields that are only checked for presence, per message type. */
 const PRESENT_IN: Readonly<Record<string, ReadonlySet<string>>> = {
   'etcdserverpb.Member': new Set(['ID', 'name', 'peerURLs', 'clientURLs']),
   'etcdserverpb.StatusResponse': new Set([
@@ -43,19 +47,19 @@ const PRESENT_IN: Readonly<Record<string, ReadonlySet<string>>> = {
   'etcdserverpb.HashResponse': new Set(['hash']),
   'etcdserverpb.HashKVResponse': new Set(['hash']),
 };
-/** Where etcd leaves out the header, or its revision. */
+/** Responses in which etcd omits the header or its revision. */
 const WITHOUT_HEADER = new Set(
   ['Alarm', 'Defragment', 'MemberList'].map((name) => `etcdserverpb.${name}Response`),
 );
 const BELOW_START = 3;
-/** A run that begins at this revision shows revisions as they are. */
+/** With this start revision, the mapping leaves revisions unchanged. */
 export const PLAIN_START = BELOW_START;
 const CHOSEN_BY_SERVER = -1000;
 const NO_SUCH_LEASE = 999_999n;
-/** Time that may have passed between a grant and a look at what is left of it. */
+/** Maximum time allowed between a lease grant and a query of its remaining TTL. */
 const PASSED_SECONDS = 120;
 
-/** What stands for what at one server, in one run. */
+/** Translates between one server's revisions and lease ids and their run-relative forms. */
 export class Mapping {
   readonly #start: number;
   readonly #leases: bigint[] = [];
@@ -65,7 +69,7 @@ export class Mapping {
     this.#start = start;
   }
 
-  /** A lease whose id the server chose; gives what stands for it. */
+  /** Registers a server-chosen lease id and returns its placeholder. */
   granted(id: bigint): number {
     this.#leases.push(id);
     return CHOSEN_BY_SERVER - this.#leases.length + 1;
@@ -91,7 +95,7 @@ export class Mapping {
   }
 }
 
-/** The message that `plain` stands for. */
+/** Converts plain data to a protobuf message. */
 export function messageOf(type: AnyMessageType, plain: Plain, mapping: Mapping): GenericMessage {
   if (typeof plain !== 'object' || Array.isArray(plain)) throw new TypeError(`${type.name}: no message`);
   const message: GenericMessage = { ...type.defaults };
@@ -125,7 +129,7 @@ function holdsLease(type: AnyMessageType, name: string): boolean {
   return LEASES.has(name) || (name === 'ID' && type.name.startsWith('etcdserverpb.Lease'));
 }
 
-/** What a message shows, defaults left out. */
+/** Converts a protobuf message to plain data, omitting default values. */
 export function plainOf(type: AnyMessageType, message: GenericMessage, mapping: Mapping): Plain {
   const shown: Record<string, Plain> = {};
   for (const { name, repeated, message: inner } of type.fields) {
@@ -142,7 +146,7 @@ export function plainOf(type: AnyMessageType, message: GenericMessage, mapping: 
       shown[name] = unordered(type, name) ? sorted(list) : list;
     }
   }
-  // Time passes between two servers, too.
+  // The servers are queried at different times, so their remaining TTLs may differ.
   const { TTL, grantedTTL } = shown;
   if (typeof TTL === 'number' && typeof grantedTTL === 'number' && TTL > grantedTTL - PASSED_SECONDS) {
     shown['TTL'] = TTL <= grantedTTL ? 'some of it' : `more than granted: ${TTL}`;
@@ -150,13 +154,13 @@ export function plainOf(type: AnyMessageType, message: GenericMessage, mapping: 
   return shown;
 }
 
-/** Lists whose order etcd leaves to chance. */
+/** Returns true for lists that etcd returns in arbitrary order. */
 function unordered(type: AnyMessageType, name: string): boolean {
   return (
     (type.name === 'etcdserverpb.LeaseTimeToLiveResponse' && name === 'keys') ||
     (type.name === 'etcdserverpb.LeaseLeasesResponse' && name === 'leases') ||
     (type.name === 'etcdserverpb.AlarmResponse' && name === 'alarms') ||
-    // Rights to ranges that begin at the same key.
+    // Permissions on ranges with the same start key have no fixed order.
     (type.name === 'etcdserverpb.AuthRoleGetResponse' && name === 'perm')
   );
 }

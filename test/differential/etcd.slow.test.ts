@@ -1,8 +1,10 @@
 /**
- * The same random requests to Kvorum and to a real etcd 3.4, over gRPC and in JSON: every field of every answer must agree, errors and their texts too. What differs on purpose stands
- * in intended.ts.
+ * Sends the same random requests to Kvorum and a real etcd 3.4, over gRPC and JSON. Every response field must
+ * match, including errors and their messages. intended.ts lists the deliberate differences.
  *
- * `KVORUM_DIFFERENTIAL_REQUESTS` says how many requests (by default three times as many with `--full`); `KVORUM_DIFFERENTIAL_SEED` and `KVORUM_DIFFERENTIAL_KIND` (keys, rights) repeat one run, or begin there where both are given.
+ * `KVORUM_DIFFERENTIAL_REQUESTS` sets the number of requests; `--full` triples the default.
+ * `KVORUM_DIFFERENTIAL_SEED` and `KVORUM_DIFFERENTIAL_KIND` (keys, rights) repeat one run, or select the
+ * first run if the number of requests is also set.
  */
 // waits: for the disk of the other server
 // needs: etcd
@@ -27,11 +29,14 @@ const {
 } = process.env;
 const ALL_REQUESTS = 20_400;
 const RUN_LENGTH = 150;
-/** One run in so many has users: passwords take time. */
+/** Only one run in this many uses auth, because password hashing is slow. */
 const RIGHTS_EVERY = 4;
-/** One run in so many goes through a follower of three nodes, which shows what was written through it to reads of any kind. */
+/**
+ * One run in this many goes through a follower of a three-node cluster. Reads at any consistency level must
+ * see the writes made through that follower.
+ */
 const FOLLOWER_EVERY = 3;
-/** What three nodes say of themselves is not what one says. */
+/** Calls whose responses differ between a three-node cluster and a single node. */
 const ABOUT_SERVERS = /^(Cluster|Maintenance)\//;
 const MAX_OPERATIONS = 40;
 const EXPIRIES = 2;
@@ -59,7 +64,7 @@ if (binaries !== undefined) {
       const asks = isBehind ? all.filter(({ call }) => !ABOUT_SERVERS.test(call)) : all;
       const outcome = await pair.run(asks, kind);
       asked += outcome.asked;
-      // Of a long run one wants to know how far it is.
+      // Print progress during long runs.
       if (wanted > 50_000 && seed % 50 === 0) console.log(`${asked} requests, up to seed ${seed}`);
       for (const { what } of outcome.intended) intended.set(what, (intended.get(what) ?? 0) + 1);
       if (outcome.difference === '') continue;

@@ -1,8 +1,10 @@
 /**
- * Random requests to a server of etcd's API: the same seed gives the same ones.
+ * Generates random etcd API requests, deterministically from a seed.
  *
- * Few keys, so that requests meet; every option of every request, wrong ones too. Two kinds of runs: keys, leases and watches as they are used together, with looks at the server, and now and then
- * an alarm; and keys and leases among users whose rights change meanwhile.
+ * Requests use few keys so that they collide, and cover every option, including invalid values. There are two
+ * kinds of run:
+ * - `keys` mixes keys, leases and watches with status requests and occasional alarms.
+ * - `rights` uses keys and leases as several users while their permissions change.
  */
 import { SeededRandom } from '../raft/random.ts';
 import type { Ask, Plain } from './asks.ts';
@@ -14,14 +16,14 @@ const ROLES = ['r1', 'r2', 'r3'];
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'k/1', 'k/2', '\u0001'];
 const ENDS = [...KEYS, 'f', 'k0', '\0'];
 const NO_SPACE = 1;
-/** What a run may have at once: each costs time at its end. */
+/** Maximum concurrent watches in a run. Each one adds time at the end of the run. */
 const MAX_WATCHES = 6;
 
 type Message = Record<string, Plain>;
 
 export type Kind = 'keys' | 'rights';
 
-/** A run of `count` requests. */
+/** Generates a run of `count` requests. */
 export function runOf(seed: number, kind: Kind, count: number): Ask[] {
   const random = new SeededRandom(seed);
   const make = new Requests(random, kind);
@@ -43,7 +45,8 @@ export function runOf(seed: number, kind: Kind, count: number): Ask[] {
     ];
     const as = random.pick(who);
     const ask = random.chance(0.35) ? make.ofRights() : make.usual(false);
-    // Nobody's leases are a difference after which the stores are not the same.
+    // Mostly grant and revoke leases as root: without a user the servers behave differently and their stores
+    // diverge.
     const needsUser = /^Lease.Lease(Grant|Revoke)$/.test(ask.call) && !random.chance(0.05);
     asks.push({ ...ask, as: needsUser ? 'root' : as, ...(random.chance(0.2) && { json: true }) });
     if (random.chance(0.03)) asks.push(make.enable());
@@ -73,7 +76,7 @@ class Requests {
     });
   }
 
-  /** A look at the server itself. */
+  /** Returns a maintenance or cluster request. */
   #look(): Ask {
     const dice = this.#random.below(10);
     if (dice < 3) return { call: 'Maintenance/Status', message: {} };
@@ -90,7 +93,10 @@ class Requests {
     return { call: 'Maintenance/Alarm', message };
   }
 
-  /** What goes on, and what does not, while an alarm is raised; all alarms are cleared at its end. */
+  /**
+   * Returns a sequence that raises an alarm, sends both allowed and blocked requests, and then clears all
+   * alarms.
+   */
   #alarmed(): Ask[] {
     const asks = [this.#alarm(1)];
     for (let left = 3 + this.#random.below(12); left > 0; left--) {
@@ -98,7 +104,7 @@ class Requests {
       if (dice < 25) asks.push({ call: 'KV/Put', message: this.#put() });
       else if (dice < 40) asks.push({ call: 'KV/Range', message: this.#range() });
       else if (dice < 50) asks.push({ call: 'KV/DeleteRange', message: this.#delete() });
-      // etcd does not see the puts of nested transactions.
+      // No nesting: etcd's alarm check misses puts in nested transactions.
       else if (dice < 70) asks.push({ call: 'KV/Txn', message: this.#txn(0) });
       else if (dice < 85) asks.push(this.#lease());
       else asks.push(this.#alarm(this.#random.below(3)));
@@ -177,7 +183,7 @@ class Requests {
     };
   }
 
-  /** Root keeps its password, which ends the run. */
+  /** Never changes root's password, which the cleanup after the run needs. */
   #changePassword(name: string): Ask {
     const whose = name === 'root' ? 'nobody' : name;
     return { call: 'Auth/UserChangePassword', message: { name: whose, password: this.#pick(PASSWORDS) } };
@@ -191,7 +197,7 @@ class Requests {
     const name = this.#random.chance(0.08) ? this.#pick(['nothing', '', 'root']) : this.#pick(ROLES);
     const permType = this.#random.below(3);
     const keys = this.#keys();
-    // Without `perm` an etcd 3.4 ends.
+    // etcd 3.4 crashes if `perm` is missing.
     return { call: 'Auth/RoleGrantPermission', message: { name, perm: { permType, ...keys } } };
   }
 
@@ -199,12 +205,12 @@ class Requests {
     return this.#random.pick(list);
   }
 
-  /** One key, or a range; seldom what is none. */
+  /** Returns one key or a range, occasionally an invalid one. */
   #keys(ranges = 0.5): Message {
     const key = this.#random.chance(0.02) ? '' : this.#random.chance(0.06) ? '\0' : this.#pick(KEYS);
     if (!this.#random.chance(ranges)) return { key };
     let end = this.#pick(ENDS);
-    // Whether a range that holds nothing is somebody's is asked nowhere but in etcd.
+    // Avoid empty ranges in auth runs: only etcd checks permissions on them.
     while (this.#kind === 'rights' && end !== '\0' && end <= key) end = this.#pick(ENDS);
     return { key, range_end: end };
   }
@@ -250,7 +256,7 @@ class Requests {
     sometimes('limit', 0.3, () => (this.#random.chance(0.05) ? -1 : this.#random.below(4)));
     sometimes('revision', 0.25, () => this.#revision());
     sometimes('sort_order', 0.4, () => (this.#random.chance(0.02) ? 7 : this.#random.below(3)));
-    // One that does not exist, with an order, ends an etcd 3.4.
+    // An invalid sort target combined with a sort order crashes etcd 3.4.
     sometimes('sort_target', 0.4, () => this.#random.below(5));
     sometimes('serializable', 0.2, () => true);
     sometimes('keys_only', 0.2, () => true);
@@ -328,7 +334,7 @@ class Requests {
 
   #created(): Ask {
     const request: Message = { ...this.#keys(0.6) };
-    // In etcd the id of a watch that a compaction has ended stays taken.
+    // Never set both fields: etcd does not free the id of a watch that a compaction cancels.
     if (this.#random.chance(0.5)) request['start_revision'] = this.#revision();
     else if (this.#random.chance(0.3)) request['watch_id'] = this.#random.below(4);
     if (this.#random.chance(0.5)) request['prev_kv'] = true;

@@ -1,12 +1,13 @@
 /**
- * Where Kvorum's answers differ from those of etcd 3.4 on purpose: the one table of it. Each row stands in docs/etcd_compatibility.md, too; a difference that is not here is a bug.
+ * The table of all deliberate differences between Kvorum and etcd 3.4. Each row also appears in
+ * docs/etcd_compatibility.md. Any other difference is a bug.
  */
 import { CODE } from '../../src/api/grpc/status.ts';
 import type { Answer, Ask, Plain } from './asks.ts';
 
 export interface Intended {
   readonly what: string;
-  /** The stores hold different things from here on: the run ends. */
+  /** True if the stores' contents differ afterwards, which ends the run. */
   readonly diverges: boolean;
   applies(ask: Ask, ours: Answer, theirs: Answer): boolean;
 }
@@ -22,7 +23,7 @@ const reasonOf = (answer: Answer): string =>
     ? String(answer.message['cancel_reason'])
     : '';
 
-/** Whether some part of a message says so. */
+/** Returns true if any field of a message, at any depth, satisfies `test`. */
 function holds(plain: Plain, test: (name: string, value: Plain) => boolean): boolean {
   if (typeof plain !== 'object') return false;
   return Object.entries(plain).some(([name, value]) => test(name, value) || holds(value, test));
@@ -103,7 +104,7 @@ export const INTENDED: readonly Intended[] = [
     diverges: true,
     applies: ({ call, message }, ours, theirs) =>
       call === 'KV/Txn' &&
-      // The next range may be wrong for a reason of its own.
+      // A later range in the transaction may fail for a different reason.
       (succeeded(ours) || failedWith(ours, 'required revision is a future revision')) &&
       failedWith(theirs, 'required revision has been compacted') &&
       holds(message, (name, value) => name === 'revision' && Number(value) < 0),

@@ -1,5 +1,6 @@
 /**
- * A call of the JSON gateway, as a program writes it that knows no 64-bit numbers as texts: numbers are numbers, and there is a field that the server does not know.
+ * Calls the JSON gateway like a naive client: 64-bit numbers are not quoted, and the body has an unknown
+ * field.
  */
 import { request } from 'node:http';
 import { parseExactJson } from '../../src/api/grpc/gateway/exact_json.ts';
@@ -16,7 +17,7 @@ export type JsonAnswer =
   | { readonly code: number; readonly text: string };
 
 export function hasRoute(call: string): boolean {
-  // etcd 3.4 has another method at the same place.
+  // etcd 3.4 serves a different method on the HashKV route.
   return call !== 'Maintenance/HashKV' && ROUTES.has(`/etcdserverpb.${call}`);
 }
 
@@ -36,7 +37,7 @@ export async function askInJson(
   return { message: fromJson(method.response, value) };
 }
 
-/** On a connection of its own: one that is kept may be closed by the server just when it is used again. */
+/** Posts on a new connection, because the server may close a keep-alive connection just as it is reused. */
 function post(
   url: string,
   body: string,

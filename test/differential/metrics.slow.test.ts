@@ -1,4 +1,4 @@
-/** Metrics with the names of etcd have the types, labels, buckets and codes that etcd itself gives them. */
+/** Checks that etcd-compatible metrics have the same types, labels, buckets and codes as in etcd. */
 // needs: etcd
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
@@ -7,7 +7,7 @@ import { Scrape } from '../server/scrape.ts';
 import { test } from '../suite.ts';
 import { type Running, startEtcd, startKvorum } from './servers.ts';
 
-/** An etcd that is alone does not show them. */
+/** A single-node etcd does not export peer metrics. */
 const ABOUT_PEERS = /^etcd_network_peer_/;
 const NAMES_OF_ETCD = /^(?:etcd|grpc|process)_/;
 
@@ -18,7 +18,7 @@ async function used({ url }: Running): Promise<Scrape> {
   return Scrape.of(url.replace('http://', ''));
 }
 
-/** The values that a label has in a family. */
+/** Returns the distinct values of a label in a metric family. */
 function valuesOf({ values }: Scrape, family: string, label: string): string[] {
   const found = new Set<string>();
   for (const name of values.keys())
@@ -26,7 +26,7 @@ function valuesOf({ values }: Scrape, family: string, label: string): string[] {
   return [...found].sort();
 }
 
-/** By service and name. */
+/** Returns the gRPC type of each method, keyed by `service/method`. */
 function typesOfMethods({ values }: Scrape): Map<string, string> {
   const types = new Map<string, string>();
   const labels =

@@ -1,4 +1,4 @@
-/** Two servers of etcd's API that are asked the same in turn: runs, their differences, and the shortest requests that still show one. */
+/** Sends the same requests to two etcd API servers, reports differences, and shrinks a failing run. */
 import type { Method } from '../../src/api/grpc/method.ts';
 import { type Answer, type Ask, PLAIN_START, type Plain } from './asks.ts';
 import { type Kind, ROOT_PASSWORD } from './generate.ts';
@@ -9,7 +9,7 @@ const EVENTS_LIMIT_MS = 5_000;
 const MAX_ATTEMPTS = 150;
 const NO_PUT = 0;
 const NO_DELETE = 1;
-/** Ids and seconds. */
+/** Leases as [id, TTL in seconds]. */
 const SHORT = [1, 2] as const;
 const LASTING = [2, 600] as const;
 const EXPIRY_LIMIT_MS = 15_000;
@@ -19,9 +19,9 @@ const ALL = { key: '\0', range_end: '\0' };
 
 export interface Outcome {
   readonly asked: number;
-  /** Empty: none. */
+  /** Describes the unexpected difference, or is empty if there was none. */
   readonly difference: string;
-  /** What came of the first request that was answered differently on purpose. */
+  /** The deliberate differences that the run encountered. */
   readonly intended: readonly Intended[];
 }
 
@@ -39,7 +39,7 @@ export class Pair {
     this.#theirs.close();
   }
 
-  /** Asks both in turn, from empty stores, until they differ. */
+  /** Empties both stores, then sends each request to both servers until the responses differ. */
   async run(asks: readonly Ask[], kind: Kind): Promise<Outcome> {
     for (const side of [this.#ours, this.#theirs]) await clear(side);
     const intended: Intended[] = [];
@@ -48,11 +48,13 @@ export class Pair {
     let compacted = PLAIN_START;
     let enabled = false;
     for (const planned of asks) {
-      // etcd 3.4 refuses tokens it does not know even where it needs none: before rights are enforced, and where a new one is asked for.
+      // etcd 3.4 rejects unknown tokens even when it needs no token: while auth is disabled, and in
+      // Authenticate.
       const { as, ...nobody } = planned;
       const { call } = planned;
       const ask: Ask = enabled && call !== 'Auth/Authenticate' ? planned : nobody;
-      // The first is begun by both, by etcd 3.4 without the deletes of that revision; the second is refused here, and canceled by etcd once it was begun.
+      // Skip known differences. In a watch from the compacted revision, etcd 3.4 omits that revision's
+      // deletes. Kvorum rejects a watch from -1, while etcd creates and then cancels it.
       if (startOf(ask) === compacted || startOf(ask) === -1 || endsEtcd(ask)) continue;
       if (kind === 'keys' && disturbsWatches(ask)) {
         const late = await this.#settle();
@@ -73,7 +75,10 @@ export class Pair {
     return done(kind === 'keys' ? await this.#settle() : '');
   }
 
-  /** In real time: a lease that runs out, one that is kept alive until then, and one that lasts. Gives what differs. */
+  /**
+   * Tests lease expiry in real time: one lease expires, one is kept alive until then, and one has a long TTL.
+   * Returns any difference.
+   */
   async expire(): Promise<string> {
     for (const side of [this.#ours, this.#theirs]) await clear(side);
     const differs = async (asks: readonly Ask[]): Promise<string> => {
@@ -113,7 +118,7 @@ export class Pair {
     return after === '' ? this.#settle() : after;
   }
 
-  /** The shortest part of a run that differs, as far as leaving out requests goes. */
+  /** Shrinks a failing run by dropping requests for as long as a difference remains. */
   async shrink(asks: readonly Ask[], kind: Kind): Promise<readonly Ask[]> {
     let best = asks;
     let attempts = 0;
@@ -138,8 +143,9 @@ export class Pair {
   }
 
   /**
-   * Waits until the watches of both have told everything, by a put and a delete that each of them shows; gives what differs then. etcd would otherwise cancel a watch that a compaction overtakes, and forget what
-   * a canceled one had still to tell.
+   * Drains the watches of both servers by writing a marker put and delete for each watch and waiting for the
+   * events. Returns any difference. Without this, etcd would cancel a watch that a compaction overtakes and
+   * drop the pending events of a canceled watch.
    */
   async #settle(): Promise<string> {
     for (const { request, id } of [...logsOf(this.#ours)].filter((log) => log.canceled === undefined)) {
@@ -152,7 +158,7 @@ export class Pair {
       for (const [ask, filter] of shown) {
         const [ours, theirs] = await this.#both(ask);
         if (!same(ours, theirs)) return shownDifference(ask, ours, theirs);
-        // A shorter run may leave an alarm raised.
+        // A shrunk run may leave an alarm raised.
         if (refusedByAlarm(ours)) return '';
         const revision = revisionOf(ours);
         const filters = request['filters'] as readonly number[] | undefined;
@@ -169,23 +175,26 @@ export class Pair {
     }
     const told = () => [JSON.stringify(logsOf(this.#ours)), JSON.stringify(logsOf(this.#theirs))];
     const agree = (): true | undefined => (told()[0] === told()[1] ? true : undefined);
-    // One of them may still have to tell the others of what was written for the last.
+    // A server may still have to deliver the last watch's markers to the other watches.
     const sides = [this.#ours, this.#theirs];
     await Promise.race(sides.map((side) => side.until(agree, EVENTS_LIMIT_MS)));
-    // The other one does not hear of what this one was told.
+    // Wake both waiters, since each is notified only of its own server's events.
     for (const side of sides) side.look();
     const [ours, theirs] = told();
     return ours === theirs ? '' : `watches differ\n  kvorum: ${ours}\n  etcd:   ${theirs}`;
   }
 }
 
-/** Where a new watch is to begin. */
+/** Returns the start revision of a watch create request. */
 function startOf({ message }: Ask): number | undefined {
   const { create_request: request } = message as { create_request?: { start_revision?: number } };
   return request?.start_revision;
 }
 
-/** etcd 3.4 lets a put that keeps a lease or value follow the delete of all keys from one on, finds neither, and dies. */
+/**
+ * Detects transactions that can crash etcd 3.4. It accepts an open-ended range delete followed by a put that
+ * keeps the lease or value, and then finds neither.
+ */
 function endsEtcd({ call, message }: Ask): boolean {
   const text = JSON.stringify(message);
   return (
@@ -237,7 +246,7 @@ async function clear(side: ServerSide): Promise<void> {
   for (const { ID } of leases as { ID: bigint }[]) {
     await side.raw('Lease/LeaseRevoke', { ID: side.mapping.granted(ID) });
   }
-  // Three revisions at least, so that there are some below the start of the run.
+  // Write at least three revisions, so that some exist below the start of the run.
   for (let i = 0; i < 3; i++) await side.raw('KV/Put', { key: 'start' });
   const { header } = await side.raw('KV/DeleteRange', ALL);
   const { revision } = header as { revision: number };

@@ -1,7 +1,11 @@
 /**
- * One of two servers that are asked the same: sends what is asked over gRPC on bare HTTP/2, keeps the tokens it was given and the streams of watches, and tells what came back.
+ * A client for one server of the differential test. It sends gRPC requests over raw HTTP/2, tracks auth
+ * tokens and watch streams, and returns the responses.
  *
- * Invariants: requests go one at a time; `created` and the end of a watch are waited for, its events are not: `logs` has them in the order in which they came.
+ * Invariants:
+ * - Only one request is in flight at a time.
+ * - The client waits for a watch's creation and cancellation, but not for its events. `logs` holds those in
+ *   arrival order.
  */
 import {
   type ClientHttp2Session,
@@ -21,19 +25,19 @@ const PREFIX_BYTES = 5;
 const ANSWER_LIMIT_MS = 15_000;
 const STRANGER = 'nobody-gave-this';
 
-/** What came of one watch. */
+/** The recorded history of one watch. */
 export interface WatchLog {
   readonly id: number;
   request: Ask['message'];
   readonly events: Plain[];
-  /** Of the newest event, as it is shown. */
+  /** The run-relative revision of the newest event. */
   revision: number;
   canceled: Plain | undefined;
 }
 
 interface WatchStream {
   readonly stream: ClientHttp2Stream;
-  /** Answers to what was created, in order. */
+  /** Responses to create requests, in order. */
   readonly created: Plain[];
   readonly logs: WatchLog[];
   failed: string | undefined;
@@ -44,7 +48,7 @@ export class ServerSide {
   readonly name: string;
   mapping = new Mapping(PLAIN_START);
   readonly tokens = new Map<string, string>();
-  /** By who watches: each has a stream of its own. */
+  /** One watch stream per user. */
   readonly watches = new Map<string, WatchStream>();
   readonly #url: string;
   readonly #session: ClientHttp2Session;
@@ -92,7 +96,10 @@ export class ServerSide {
     return { message: plainOf(method.response, answer.message, this.mapping) };
   }
 
-  /** The answer as the server gave it, unmapped. @throws Error for a status other than OK */
+  /**
+   * Returns the server's response without mapping it.
+   * @throws Error for a status other than OK
+   */
   async raw(call: string, message: { readonly [name: string]: Plain }, as?: string): Promise<GenericMessage> {
     const method = this.#method(call);
     const bytes = framed(method, messageOf(method.request, message, this.mapping));
@@ -106,7 +113,7 @@ export class ServerSide {
     return this.watches.get(as)?.logs.findLast((one) => one.id === id);
   }
 
-  /** Ends all watches and forgets who was who. */
+  /** Starts a new run: closes all watches and resets the tokens and the mapping. */
   begin(revision: number): void {
     for (const { stream } of this.watches.values()) stream.close();
     this.watches.clear();
@@ -193,7 +200,7 @@ export class ServerSide {
     const log = cancel === undefined ? undefined : this.log(as, cancel.watch_id ?? 0);
     const before = open.created.length;
     const logs = open.logs.length;
-    // Nothing answers a cancel of what is not there.
+    // Servers do not respond to the cancellation of a nonexistent watch.
     if (cancel !== undefined && (log === undefined || log.canceled !== undefined))
       return { message: 'nothing' };
     open.stream.write(framed(method, messageOf(method.request, message, this.mapping)));
@@ -207,12 +214,12 @@ export class ServerSide {
     return { message: found ?? 'no answer in time' };
   }
 
-  /** Has `until` look again, for news that came from elsewhere. */
+  /** Makes `until` re-evaluate its condition after an external change. */
   look(): void {
     this.#wake();
   }
 
-  /** Waits for something that a watch brings; undefined: it did not, in time. */
+  /** Calls `find` after each watch response until it returns a value. Returns undefined on timeout. */
   async until<T>(find: () => T | undefined, limitMs: number): Promise<T | undefined> {
     let timer: NodeJS.Timeout | undefined;
     const late = new Promise<true>((resolve) => {
@@ -284,7 +291,7 @@ export class ServerSide {
       log.events.push(...(shown['events'] as Plain[]));
     }
     watch.fragment = message['fragment'] === true;
-    // The revision that is current then is a matter of luck: writes are under way.
+    // Ignore the header: its revision is nondeterministic while writes are in flight.
     if (message['canceled'] === true) log.canceled = { ...shown, header: 'any', events: [] };
   }
 }
@@ -297,7 +304,7 @@ function framed(method: Method, message: GenericMessage): Buffer {
   return Buffer.concat([prefix, out.copyFrom(0)]);
 }
 
-/** The whole messages at the beginning of what came. */
+/** Returns the complete gRPC messages at the start of `body`. */
 function messagesIn(body: Buffer): Buffer[] {
   const messages: Buffer[] = [];
   for (let at = 0; at + PREFIX_BYTES <= body.length; ) {

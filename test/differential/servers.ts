@@ -1,4 +1,7 @@
-/** The two servers of a differential test: a node of Kvorum in this process, and etcd as a child. Both on loopback, in temporary directories, without fsync. */
+/**
+ * Starts the servers of a differential test: Kvorum in-process and etcd as a child process. Both run on
+ * loopback, in temporary directories, without fsync.
+ */
 import { spawn } from 'node:child_process';
 import type { ConfigInput } from '../../src/config.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
@@ -27,7 +30,7 @@ export async function startKvorum(maxTxnOperations: number): Promise<Running> {
   return { url: `http://${server.etcdAddress}`, stop: () => server.stop() };
 }
 
-/** Three nodes; the url is that of one which does not lead. */
+/** Starts three nodes and returns the URL of a follower. */
 export async function startFollower(maxTxnOperations: number): Promise<Running> {
   const ports = await freePorts(6);
   const members = [1, 2, 3].map((id) => ({
@@ -53,7 +56,7 @@ export async function startFollower(maxTxnOperations: number): Promise<Running> 
   };
 }
 
-/** One etcd with cheap hashes of passwords, as many operations in a transaction as asked. */
+/** Starts one etcd with a low bcrypt cost and the given limit on transaction operations. */
 export async function startEtcd(
   binary: string,
   maxTxnOperations: number,

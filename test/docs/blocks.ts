@@ -1,4 +1,4 @@
-/** The code blocks of the documentation, as they are printed. */
+/** Extracts the code blocks of the documentation verbatim. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 export interface Block {
-  /** `docs/leases.md` */
+  /** The path of the page, such as `docs/leases.md`. */
   readonly page: string;
   /** `sh`, `ts`, ... */
   readonly language: string;
@@ -14,7 +14,7 @@ export interface Block {
   readonly line: number;
 }
 
-/** Pages for users: formats and decisions have none of these. */
+/** The user-facing pages. Format specifications and design decisions have no runnable blocks. */
 export const PAGES: readonly string[] = [
   'README.md',
   ...readdirSync(join(ROOT, 'docs'))

@@ -1,7 +1,8 @@
 /**
- * Every command in the documentation, as it is printed, in a shell with a node.
+ * Runs every shell command in the documentation verbatim against a node.
  *
- * The addresses of the pages stand for addresses of this machine's loopback that nobody else uses. Commands that run until they are stopped go to the background once they have printed something.
+ * Addresses in the pages are replaced with unused loopback addresses. Long-running commands move to the
+ * background after their first output.
  */
 // needs: etcdctl, nats-server
 import * as assert from 'uvu/assert';
@@ -50,13 +51,13 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
   },
 };
 
-/** Pages mostly wait for their nodes: some run at the same time, each with addresses of its own. */
+/** Pages mostly wait for their nodes, so several run concurrently, each on its own addresses. */
 const lanes: Promise<void>[] = Array.from({ length: 3 }, () => Promise.resolve());
 for (const page of PAGES) {
   const blocks = blocksOf(page).filter(({ language }) => language === 'sh');
   if (blocks.length === 0 || SETTINGS[page]?.skip !== undefined) continue;
   const ran = lanes.shift()!.then(() => runPage(page, blocks, SETTINGS[page]));
-  // The test of the page tells what failed.
+  // The page's own test reports the failure.
   lanes.push(ran.catch(() => undefined));
   test(`the commands of ${page}`, () => ran);
 }

@@ -1,6 +1,4 @@
-/**
- * Each disaster of docs/disasters.md, made to happen to nodes of their own and ended with the commands of the page.
- */
+/** Reproduces each disaster in docs/disasters.md on fresh nodes, and recovers with the page's commands. */
 // waits: for nodes to start and to elect
 import * as assert from 'uvu/assert';
 import { endAll } from '../end_to_end/processes.ts';
@@ -10,7 +8,7 @@ import { type PageSetting, runPage } from './page_shell.ts';
 
 const PAGE = 'docs/disasters.md';
 
-/** The commands below a heading. */
+/** Returns the shell blocks in the section with this heading. */
 function blocksBelow(heading: string): Block[] {
   const lines = textOf(PAGE).split('\n');
   const first = lines.indexOf(`## ${heading}`) + 1;
@@ -20,7 +18,7 @@ function blocksBelow(heading: string): Block[] {
   return blocksOf(PAGE).filter(({ language, line }) => language === 'sh' && line > first && line <= end);
 }
 
-/** `is KEY VALUE` fails where it has another one; `kill_hard NODE` leaves it no time. */
+/** Shell functions: `is KEY VALUE` asserts a key's value, and `kill_hard NODE` kills a node with SIGKILL. */
 const CHECKS = `
 is() { local found; found=$(kvorum get "$1" --timeout 20s || true); [ "$found" = "$2" ] || { echo "$1 is '$found', not '$2'"; exit 1; }; }
 kill_hard() { kill -9 "$(cat "$1.pid")"; while kill -0 "$(cat "$1.pid")" 2> /dev/null; do sleep 0.05; done; }
@@ -28,7 +26,7 @@ kill_hard() { kill -9 "$(cat "$1.pid")"; while kill -0 "$(cat "$1.pid")" 2> /dev
 
 const DISASTERS: Readonly<Record<string, PageSetting>> = {
   'A wrong delete': {
-    // The cluster knows moments by the second.
+    // The cluster records time with a resolution of one second.
     before: [
       `${CHECKS}
       kvorum serve --data ./one

@@ -1,4 +1,4 @@
-/** Runs the commands of a page of the documentation in a shell, with addresses and files of their own. */
+/** Runs the commands of a documentation page in a shell, with its own addresses and directory. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
@@ -8,15 +8,15 @@ import { type Block, ROOT } from './blocks.ts';
 const LIMIT_MS = 120_000;
 
 export interface PageSetting {
-  /** Commands before each block. */
+  /** Commands to run before each block, by block index. */
   readonly before?: readonly string[];
-  /** Commands after the last one. */
+  /** Commands to run after the last block. */
   readonly after?: string;
-  /** What stands for an example in the page. */
+  /** Replacements for example values in the page. */
   readonly replace?: Readonly<Record<string, string>>;
 }
 
-/** Functions that stand for the commands of the pages. */
+/** Shell functions that wrap the commands used in the pages. */
 const SHELL = `
 set -eu
 cd "$DIRECTORY"
@@ -88,7 +88,7 @@ export async function runPage(
     .replaceAll('/var/lib', `${directory}/var`);
   const env = {
     ...process.env,
-    // The command line has tests of its own.
+    // Skip coverage: the CLI has its own tests.
     NODE_V8_COVERAGE: undefined,
     DIRECTORY: directory,
     ROOT,

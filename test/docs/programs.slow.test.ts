@@ -1,4 +1,7 @@
-/** Every program in the documentation, as it is printed: each in a process of its own, with a node, and a NATS server that it uses, at the addresses that the pages name. */
+/**
+ * Runs every program in the documentation in its own process. A test node and its NATS server stand in for
+ * the addresses in the pages.
+ */
 // needs: nats-server
 import { execFile } from 'node:child_process';
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -14,7 +17,7 @@ import { test } from '../suite.ts';
 import { type Block, blocksOf, PAGES, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 30_000;
-/** Their programs are parts of files that have tests. */
+/** Pages whose programs are covered by other tests. */
 const ELSEWHERE: Readonly<Record<string, string>> = {
   'README.md': 'docs/readme.slow.test.ts',
   'docs/testing_your_app.md': 'sim/your_app',
@@ -34,7 +37,7 @@ test.before(async () => {
   symlinkSync(ROOT, join(directory, 'node_modules', 'kvorum'));
 });
 
-/** What a page has said before. */
+/** Returns the imports and declarations that a snippet assumes from earlier in its page. */
 function prelude(text: string): string {
   const lines: string[] = [];
   const imported = /import \{ (.*?) \} from 'kvorum'/.exec(text)?.[1]?.split(', ') ?? [];
@@ -45,7 +48,7 @@ function prelude(text: string): string {
   if (!/const store\b/.test(text))
     lines.push("const store = await connect({ endpoints: ['127.0.0.1:7400'] });");
   if (text.includes('await work(')) lines.push('const work = async () => undefined;');
-  // It would go on for ever.
+  // An observer would run forever.
   if (text.includes('.observe()')) lines.push('setTimeout(() => process.exit(), 1_500);');
   return lines.join('\n');
 }
@@ -69,7 +72,7 @@ for (const page of PAGES.filter((name) => ELSEWHERE[name] === undefined)) {
   if (blocks.length === 0 || (page === 'docs/nats.md' && binaries === undefined)) continue;
   test(`the programs of ${page}`, async () => {
     for (const { text } of blocks) {
-      // A module that another program runs.
+      // A block that starts with a file name is a module that another program runs.
       const name = /^\/\/ (\S+\.js)\b/.exec(text)?.[1];
       if (name !== undefined) writeFileSync(join(directory, name), text);
     }

@@ -1,4 +1,4 @@
-/** The README in a fresh clone, command by command, with what each prints. */
+/** Runs the README's commands in a fresh clone and checks their output. */
 // needs: etcdctl
 import { execFile, spawn } from 'node:child_process';
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
@@ -19,7 +19,7 @@ const clone = join(parent, 'kvorum');
 const project = join(parent, 'project');
 const [start, tryIt, install, program] = blocksOf('README.md').map(({ text }) => text);
 
-/** As from a terminal: without what npm tells the scripts that it runs, and what measures the coverage of this project. */
+/** Mimics a user's terminal by removing npm's script variables and the coverage setting. */
 const env = {
   ...Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !/^npm_|^NODE_V8_COVERAGE$/.test(name)),
@@ -76,7 +76,7 @@ test('the program of the page runs in an empty project, with the package from a 
   await bash(`git init -q; git add -A; ${author} commit -qm clone`, clone);
   mkdirSync(project);
   await bash('npm init -y', project);
-  // The second way is the first with a flag of npm's, and takes as long again.
+  // The second install method differs only by an npm flag and doubles the time, so only full runs test it.
   const ways = process.env['KVORUM_FULL'] === '1' ? install! : install!.split('\n')[0]!;
   await bash(ways, project);
   writeFileSync(join(project, 'app.mjs'), program!);

@@ -1,4 +1,7 @@
-/** The drill at its smallest: an upgrade from the first release, TLS, alerts, a backup, a prefix and a majority lost. Every order that was acknowledged is there at the end. */
+/**
+ * Runs the smallest drill: an upgrade from the first release, TLS, alerts, a backup, a deleted prefix and
+ * quorum loss. Every acknowledged order must survive.
+ */
 // needs: prometheus, weed
 // waits: for nodes to start and to join, for scrapes, for the archive
 import * as assert from 'uvu/assert';

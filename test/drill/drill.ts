@@ -1,4 +1,7 @@
-/** The steps of the drill, in order. Each does what the page of the manual for its case says, by the command line, and then looks whether it is so. */
+/**
+ * The steps of the drill, in order. Each follows the manual's procedure with the CLI and then verifies the
+ * result.
+ */
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
 import type { MemberInfo, NodeStatus } from '../../src/wire/messages/messages.ts';
@@ -17,11 +20,11 @@ export const FIRST_RELEASE = '0.1.0';
 const PASSWORD = 'correct horse';
 const CALL_LIMIT_MS = 30_000;
 const CALLERS = 8;
-/** Entries that a follower may be behind a leader that goes on. */
+/** Maximum number of entries that a follower may lag behind a leader under load. */
 const MAX_LAG = 1_000;
 
 export interface DrillOptions {
-  /** As little as shows the same. */
+  /** Uses the smallest workload that still exercises every step. */
   readonly small: boolean;
 }
 
@@ -55,7 +58,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
         await nodesAreWell(run);
         await placed(orders, orders.count + least);
       }
-      // Clients change over while both are taken.
+      // Clients switch to TLS while the nodes accept both TLS and plaintext.
       await orders.stop();
       await store.close();
       store = await open(nodes, { user: 'app' }, 'app');
@@ -178,7 +181,7 @@ interface BackupStatus {
 }
 
 interface Commands {
-  /** Runs a command as root, and gives what it printed. */
+  /** Runs a command as root and returns its stdout. */
   ok(args: readonly string[], env?: NodeJS.ProcessEnv): Promise<string>;
   any(args: readonly string[], env?: NodeJS.ProcessEnv): Promise<Ended>;
 }
@@ -196,7 +199,7 @@ function commandsOf(nodes: DrilledNodes): Commands {
   };
 }
 
-/** A store of a user; with `certificate` over TLS, as whom it names. */
+/** Connects as a user. With `certificate`, connects over TLS as the user that the certificate names. */
 function open(
   nodes: DrilledNodes,
   as: { readonly user?: string; readonly password?: string },
@@ -210,7 +213,7 @@ function open(
   return eventually('a store', () => connect({ endpoints, timeoutMs: CALL_LIMIT_MS, ...tls, ...login }));
 }
 
-/** The users root, and app, who may do everything below `app/`. */
+/** Enables auth with two users: root, and app with read-write access to `app/`. */
 async function enforceRights({ auth }: Store): Promise<void> {
   await auth.addUser('root', PASSWORD);
   await auth.grantRole('root', 'root');
@@ -235,7 +238,7 @@ async function nothingMissing(orders: Orders, store: Store): Promise<void> {
     throw new Error(`${missing.length} of ${orders.count} orders are lost: ${missing[0]}`);
 }
 
-/** Waits until these alerts are raised, whether or not for long enough, and no others. */
+/** Waits until exactly these alerts are pending or firing. */
 async function whenRaised(prometheus: Prometheus, expected: readonly string[]): Promise<void> {
   let raised: string[] = [];
   const look = async (): Promise<true | undefined> => {
@@ -248,7 +251,7 @@ async function whenRaised(prometheus: Prometheus, expected: readonly string[]): 
   });
 }
 
-/** Waits until all nodes follow one leader and lack nothing. */
+/** Waits until all nodes are healthy, have a leader and have caught up. */
 async function nodesAreWell(run: Commands): Promise<void> {
   await eventually(
     'three nodes that are well',

@@ -1,5 +1,6 @@
 /**
- * The three nodes of a drill, as an operator runs them: each a process with a directory, ports that stay, and a release; first without TLS, then with both, then with nothing else.
+ * The three nodes of a drill. Each is a process with its own directory, fixed ports and a release. They move
+ * from plaintext through mixed mode to TLS only.
  */
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,14 +12,19 @@ const HOST = '127.0.0.1';
 const START_LIMIT_MS = 60_000;
 export const IDS = [1, 2, 3] as const;
 
-/** `off`: as releases without TLS; `both`: on the way; `require`: TLS and nothing else. */
+/**
+ * TLS mode: `off` is plaintext only, `both` accepts either during the migration, and `require` is TLS only.
+ */
 export type Security = 'off' | 'both' | 'require';
 
 export interface StartOptions {
   readonly security: Security;
-  /** The command line of another release. */
+  /** Path to the CLI entry point of another release. */
   readonly main?: string | undefined;
-  /** In place of the list of founders: `--join HOST:PORT`, or nothing for a directory that knows who it is. */
+  /**
+   * Replaces the initial member list: `--join HOST:PORT`, or empty for a data directory that is already
+   * initialized.
+   */
   readonly args?: readonly string[];
 }
 
@@ -53,7 +59,7 @@ export class DrilledNodes {
     return join(this.directory, `node-${place}`, 'audit');
   }
 
-  /** Starts what lives at one of the three places, and waits until it listens. */
+  /** Starts the node in one of the three slots and waits until it listens. */
   async start(place: number, { security, main, args = this.#founders() }: StartOptions): Promise<void> {
     const data = this.dataOf(place);
     mkdirSync(data, { recursive: true, mode: 0o700 });
@@ -77,26 +83,26 @@ export class DrilledNodes {
     await Promise.all([...this.#running.keys()].map((place) => this.stop(place)));
   }
 
-  /** The machine is gone, and its disk with it. */
+  /** Simulates the loss of a machine and its disk. */
   async lose(place: number): Promise<void> {
     await this.#running.get(place)?.stop('SIGKILL');
     this.#running.delete(place);
     rmSync(join(this.directory, `node-${place}`), { recursive: true, force: true });
   }
 
-  /** A certificate that names a user. */
+  /** Issues a client certificate for a user. */
   clientFiles(user: string): Files {
     return this.#issue(`client-${user}`, { commonName: user, usage: 'client' });
   }
 
-  /** Flags by which the command line reaches the nodes as a user. */
+  /** Returns the CLI flags for connecting to the nodes as `user`. */
   flagsOf(user: string): string[] {
     const { certFile, keyFile } = this.clientFiles(user);
     const endpoints = ['--endpoints', this.endpoints.join()];
     return [...endpoints, '--cacert', this.caFile, '--cert', certFile, '--key', keyFile];
   }
 
-  /** For an empty place: joins through the node at another one. */
+  /** Returns the flags with which a new node joins through the node in slot `through`. */
   joinArgs(through: number): string[] {
     const { certFile, keyFile } = this.clientFiles('root');
     return [
@@ -112,7 +118,7 @@ export class DrilledNodes {
 
   #config(place: number, security: Security): Record<string, unknown> {
     if (security === 'off') return {};
-    // A node that takes an empty place gets an id of its own: its certificate names the host alone.
+    // A replacement node gets a new id, so the certificate names only the host.
     const { certFile, keyFile } = this.#issue(`node-${place}`, {
       commonName: `node-${place}`,
       usage: 'node',

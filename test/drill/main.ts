@@ -1,8 +1,10 @@
 /**
- * The drill: what an operator may live through in a year, in some minutes and with real processes. Three nodes of an earlier release are upgraded one after the other while clients place
- * orders, get TLS and an audit log on the way, are watched by a Prometheus and backed up to an object store; then a prefix is deleted by mistake, and a majority is lost.
+ * An operations drill that replays a year's incidents in minutes, with real processes. Three nodes of an
+ * earlier release get a rolling upgrade, TLS and an audit log while clients place orders. Prometheus monitors
+ * them, and backups go to an object store. Then a prefix is deleted by mistake, and the cluster loses its
+ * quorum.
  *
- * Invariant: every order that was acknowledged is there at the end.
+ * Invariant: every acknowledged order exists at the end.
  *
  *     node build/test/drill/main.js [--small] [--report FILE]
  */
@@ -17,7 +19,7 @@ const report = new Report((line) => console.log(line));
 try {
   await drill(report, { small: values.small });
 } catch {
-  // It stands in the report.
+  // The report already contains the error.
   process.exitCode = 1;
 } finally {
   report.write(values.report);

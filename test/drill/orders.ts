@@ -1,7 +1,10 @@
 /**
- * The load of a drill: clients that place orders without a break, and remember each that was acknowledged.
+ * The drill's workload: clients that place orders continuously and record the acknowledged ones.
  *
- * Invariants: every key is written once; what was acknowledged must be found later, with its value; a call that fails is kept with its error.
+ * Invariants:
+ * - Every key is written once.
+ * - An acknowledged order must be readable later, with its value.
+ * - Every failed call is recorded with its error.
  */
 import type { Store } from '../../src/client/types/store_types.ts';
 
@@ -19,12 +22,12 @@ export class Orders {
     return this.#acknowledged.size;
   }
 
-  /** The longest that one caller waited for one order. */
+  /** The highest latency of a single order. */
   get longestWaitMs(): number {
     return this.#longestMs;
   }
 
-  /** Begins to place orders; `stop` before another store takes over. */
+  /** Starts placing orders. Call `stop` before switching to another store. */
   start(store: Store, callers: number): void {
     this.#stopping = false;
     this.#running = Array.from({ length: callers }, () => this.#place(store));
@@ -35,7 +38,7 @@ export class Orders {
     await Promise.all(this.#running);
   }
 
-  /** Names of orders that are lost or changed. */
+  /** Returns the keys of acknowledged orders that are lost or changed. */
   async missing(store: Store): Promise<string[]> {
     const found = new Map<string, string>();
     for await (const { key, value } of store.scan({ prefix: ORDERS })) found.set(textOf(key), textOf(value));

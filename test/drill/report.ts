@@ -1,7 +1,7 @@
 /**
- * What a drill tells while it runs, and the report that it leaves: steps with what was done, what was seen, and how long it took.
+ * Prints a drill's progress and builds its report: each step with its title, observations and duration.
  *
- * Invariants: a step that throws ends the drill and stands in the report as failed; the report is written in either case.
+ * A step that throws ends the drill and is reported as failed. The report is written in either case.
  */
 import { writeFileSync } from 'node:fs';
 
@@ -20,7 +20,7 @@ export class Report {
     this.#say = say;
   }
 
-  /** Runs one step; `tell` notes a fact for the reader. */
+  /** Runs one step. The step calls `tell` to add an observation to the report. */
   async step(title: string, run: (tell: (fact: string) => void) => Promise<void>): Promise<void> {
     const step: Step = { title, facts: [], tookMs: 0, error: undefined };
     this.#steps.push(step);
@@ -49,7 +49,7 @@ export class Report {
     return this.#steps.length - this.passed;
   }
 
-  /** As Markdown. */
+  /** The report as Markdown. */
   get text(): string {
     const totalMs = this.#steps.reduce((sum, { tookMs }) => sum + tookMs, 0);
     const outcome = this.failed === 0 ? 'Everything went as it should.' : 'The drill failed.';

@@ -1,6 +1,7 @@
 /**
- * The client behind a node that answers nonsense: a proxy before a real node spoils the payloads of its answers, puts one answer in another's place, or breaks the
- * stream. Every call and every stream of the caller ends with an answer or a KvError that is not INTERNAL, within its time-out, and the process lives on.
+ * Fuzzes the client with corrupt responses. A proxy in front of a real node mutates payloads, swaps responses
+ * or corrupts the framing. Every call and stream must end within its timeout, with a result or a KvError
+ * other than INTERNAL. The process must not crash.
  */
 import { createServer, connect as dial, type Socket } from 'node:net';
 import * as fc from 'fast-check';
@@ -34,20 +35,20 @@ const LIMITS = {
   idleTimeoutMs: 60_000,
 };
 
-/** What is done to the frames from the node, one after the other. Empty: passed on as it is. */
+/** Mutations for successive frames from the node. An empty plan forwards the frames unchanged. */
 interface Plan {
   readonly frames: readonly {
     readonly how: readonly Step[];
     readonly opcode: number;
     readonly early: boolean;
   }[];
-  /** Spoil the greeting too. */
+  /** Also corrupts the WELCOME frame. */
   readonly greeting: boolean;
-  /** Break the stream itself, not the payload. */
+  /** Corrupts the whole frame, not just the payload. */
   readonly raw: boolean;
 }
 
-/** Passes bytes on to a node and spoils its answers. */
+/** Forwards requests to a node and corrupts its responses. */
 class SpoilingProxy {
   address = '';
   plan: Plan = { frames: [], greeting: false, raw: false };
@@ -115,7 +116,7 @@ class SpoilingProxy {
     const other = this.previous;
     this.previous = payload;
     if (raw) return spoilt(plain, other, how);
-    // Now and then another answer under this number, or another kind of frame.
+    // Occasionally send another response under this request id, or change the opcode.
     const now = early ? other : spoilt(payload, other, how);
     return frame(by === 0 ? opcode : by, requestId, (writer) => void writer.raw(now));
   }
@@ -143,7 +144,7 @@ const plan: fc.Arbitrary<Plan> = fc.record({
   raw: fc.oneof({ weight: 4, arbitrary: fc.constant(false) }, { weight: 1, arbitrary: fc.constant(true) }),
 });
 
-/** Runs a call; whatever it ends with is a KvError that tells of the node, not of a bug. */
+/** Runs a call and checks that any failure is a KvError caused by the node, not by a client bug. */
 async function settles(what: string, run: () => Promise<unknown>): Promise<void> {
   try {
     await run();
@@ -152,7 +153,7 @@ async function settles(what: string, run: () => Promise<unknown>): Promise<void>
     count(`client ${what}`, false);
     if (!(error instanceof KvError))
       throw new Error(`${what}: ${error instanceof Error ? error.stack : String(error)}`);
-    // A foreign error that became INTERNAL is a bug of ours; an INTERNAL without a cause was read from the wire.
+    // An INTERNAL that wraps a non-KvError is a client bug. An INTERNAL without a cause came from the wire.
     for (let at: unknown = error; at instanceof KvError; at = at.cause)
       if (at.code === 'INTERNAL' && at.cause instanceof Error && !(at.cause instanceof KvError))
         throw new Error(`${what}: ${at.cause.stack}`);

@@ -1,6 +1,7 @@
 /**
- * Every codec of bytes that come from a client, a peer or a disk, on spoilt valid inputs: a value that encodes to the very bytes (or at least reads back as
- * itself), or a KvError with a code that the codec names; memory and work in proportion to the input.
+ * Fuzzes every codec for client, peer and disk data with mutated valid inputs. A decoder must return a value
+ * that round-trips (to the same bytes, or at least the same value), or throw a KvError with a documented
+ * code. Memory and work must be proportional to the input.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -103,7 +104,7 @@ interface Codec<T> {
   readonly codes?: readonly ErrorCode[];
   decode(bytes: Uint8Array): T;
   encode(value: T): Uint8Array;
-  /** Whether a value has one encoding only: what decodes encodes to the very same bytes. */
+  /** True if the encoding is canonical: a decoded value encodes to the original bytes. */
   readonly exact: boolean;
 }
 
@@ -111,7 +112,7 @@ function define<T>(codec: Codec<T>): Codec<unknown> {
   return codec as Codec<unknown>;
 }
 
-/** A payload: read with a reader, written with a writer. */
+/** Defines a codec from a payload's read and write functions. */
 function payload<T>(
   name: string,
   values: fc.Arbitrary<T>,
@@ -134,7 +135,7 @@ function payload<T>(
   });
 }
 
-/** Reads to the end, which not every reader demands by itself. */
+/** Wraps `read` so that it rejects trailing bytes, which not every reader does. */
 function whole<T>(read: (reader: ByteReader) => T): (reader: ByteReader) => T {
   return (reader) => {
     const value = read(reader);
@@ -271,7 +272,8 @@ const codecs: Codec<unknown>[] = [
   define({
     name: 'peer JSON',
     valid: fc.jsonValue({ maxDepth: 4 }).map(encodeJson),
-    // A number beyond the doubles reads as Infinity, which JSON cannot say: the schemas above this refuse it.
+    // A number too large for a double decodes as Infinity, which JSON cannot encode. Schema validation
+    // rejects it later.
     decode: (bytes) => ({ bytes, value: decodeJson(bytes) }),
     encode: ({ bytes }) => bytes,
     exact: true,
@@ -298,7 +300,8 @@ const codecs: Codec<unknown>[] = [
     'hello',
     fc.record({ minVersion: fc.nat(255), maxVersion: fc.nat(255), maxFrameBytes: safeInteger, name: text }),
     writeHello,
-    // Longer names than the writer's are taken: they are for logs only, and MAX_HELLO_BYTES bounds them.
+    // The reader accepts longer names than the writer emits. They are only logged, and MAX_HELLO_BYTES bounds
+    // them.
     (reader) => {
       const hello = readHello(reader);
       return { ...hello, name: hello.name.slice(0, 50) };
@@ -430,7 +433,7 @@ const codecs: Codec<unknown>[] = [
   payload('answers about leases', leaseAnswers, writeLeaseAnswers, readLeaseAnswers, true),
 ];
 
-/** What a decoded value says, for comparing. */
+/** Converts a decoded value to plain data for comparison. */
 function said(value: unknown): unknown {
   if (!(value instanceof Error)) return plain(value);
   const { message, ...fields } = value as Error & Record<string, unknown>;
@@ -487,7 +490,7 @@ test('an error with a detail that is no finite number can be passed on', () => {
     [Number.NEGATIVE_INFINITY, '-Infinity'],
   ] as const)
     assert.is(tell(new KvError('OVERLOADED', 'x', { details: { value } })).details['value'], as);
-  // One node gets it from another, and tells a client.
+  // A node receives the error from a peer and forwards it to a client.
   const text = new ByteWriter().u16(14).u8(1).string('x').varint(1).string('n').string('1e999').copy();
   const heard = decodeError(new ByteReader(text));
   assert.is(tell(heard).code, 'OVERLOADED');

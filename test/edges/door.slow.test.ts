@@ -1,6 +1,7 @@
 /**
- * The client protocol at the door, over real sockets: spoilt requests of every opcode to a real node, and spoilt streams of frames. A client may lose its connection
- * by that, never the node: each request is answered or its connection closed, no answer is INTERNAL, and others are served on.
+ * Fuzzes the TCP door over real sockets, with mutated requests of every opcode to a real node and with
+ * mutated frame streams. The node must respond to each request or close that connection. It must never crash
+ * or return INTERNAL, and must keep serving other clients.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -53,7 +54,7 @@ const shortValue = fc.constantFrom('', '1', 'v'.repeat(3_000));
 const timeoutMs = fc.oneof(fc.nat(40), safeInteger);
 const level = fc.constantFrom('linearizable' as const, 'sequential' as const, 'eventual' as const);
 const lease = fc.constantFrom(0n, 1n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n);
-/** Some of which are there. */
+/** Lease ids, some of which exist. */
 const signedLease = fc.constantFrom(0n, 1n, 2n, -1n, 2n ** 63n - 1n, -(2n ** 63n));
 const operation = fc.oneof(
   fc
@@ -63,7 +64,7 @@ const operation = fc.oneof(
   fc.constant({ ...remove('a', 'c'), prevKv: true }),
   fc.tuple(shortKey, safeInteger).map(([k, ttlMs]) => touch(k, ttlMs)),
 );
-/** Sessions that may be there, and sequences at both ends. */
+/** Request ids with sessions that may exist and with very small or very large sequence numbers. */
 const id = fc
   .tuple(
     fc.nat(4),
@@ -79,7 +80,7 @@ const command = fc.oneof(
   operation.map((one) => write(one)),
   fc.tuple(operation, id).map(([one, under]) => write(one, under)),
   fc.array(operation, { maxLength: 4 }).map((all) => txn([...all, range('', 'z')])),
-  // One within the other, to below the bottom.
+  // Nested transactions, some beyond the depth limit.
   fc.tuple(operation, fc.nat(30)).map(([one, depth]) => {
     let inner: Operation = one;
     for (let i = 0; i < depth; i++) inner = { type: 'txn', compares: [], success: [inner], failure: [] };
@@ -108,7 +109,7 @@ function request<T>(
   ).map((payload) => ({ opcode, payload }));
 }
 
-/** Requests that leave the members of the cluster alone. */
+/** Requests that do not change the membership. */
 const dataRequest: fc.Arbitrary<Request> = fc.oneof(
   request(OPCODE.WRITE, command, (writer, one) => void writer.raw(encodeCommand(one))),
   request(OPCODE.WRITE, command, (writer, one) => void writer.raw(encodeCommand(one))),
@@ -222,7 +223,7 @@ const HELLO = frame(OPCODE.HELLO, 0, (writer) =>
 );
 const LAST_PING = 0xffff_ff00;
 
-/** What a client may be told for what it has sent. */
+/** Throws if a response carries an error code that client input must never cause. */
 function checkAnswer(answer: Frame): void {
   if (answer.opcode !== OPCODE.ERROR && answer.opcode !== OPCODE.GOAWAY) {
     if (answer.opcode !== OPCODE.STREAM_END || answer.reader.remaining === 0) return;
@@ -232,7 +233,7 @@ function checkAnswer(answer: Frame): void {
     throw new Error(`request ${answer.requestId} is answered with ${error.code}: ${error.message}`);
 }
 
-/** Sends bytes after a greeting and waits until the door has gone through them all, or has hung up. */
+/** Sends HELLO and then `stream`. Waits until the door has processed all of it or closed the connection. */
 async function play(door: TcpDoor, stream: Uint8Array): Promise<void> {
   const client = new RawClient(door.address);
   try {
@@ -300,7 +301,7 @@ test('spoilt requests to a real node harm nobody else', async () => {
     await fc.assert(
       fc.asyncProperty(spoiltRequests(dataRequest), async (requests) => {
         const frames = requests.map(([{ opcode, payload }, other, how, swapped], i) => {
-          // Now and then under the opcode of another request.
+          // Occasionally use the opcode of another request.
           const under = swapped >= 0 && swapped < 8 ? other.opcode : opcode;
           return frame(under, i + 1, (writer) => void writer.raw(spoilt(payload, other.payload, how)));
         });

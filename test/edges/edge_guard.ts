@@ -1,23 +1,27 @@
 /**
- * What every test at the edges demands of code that reads bytes of others, whatever they are: it answers, or throws a KvError with one of the codes that its
- * documentation names; it takes memory in proportion to the bytes that are there, not to what they claim; and it looks at them a bounded number of times.
+ * Checks that the fuzz tests apply to every decoder of untrusted bytes:
+ * - It returns a value or throws a KvError with a documented code.
+ * - It allocates in proportion to the actual input size, not to the lengths that the input claims.
+ * - It reads each byte a bounded number of times.
  *
- * Memory is watched by standing in for the constructors that take a length (Uint8Array, Array, Buffer.alloc, ...) while the code runs; work by counting the
- * reads of ByteReader. An endless loop that does neither is ended by the runner of the tests.
+ * The guard measures memory by wrapping the allocators (Uint8Array, Array, Buffer.alloc, ...) while the
+ * decoder runs, and work by counting ByteReader reads. The test runner's timeout catches infinite loops that
+ * neither allocate nor read.
  *
- * KVORUM_EDGE_RUNS: inputs of each property (default: a quick number). KVORUM_EDGE_SEED, KVORUM_EDGE_PATH: what a failure printed, to play it again.
+ * KVORUM_EDGE_RUNS sets the number of inputs per property (small by default). To replay a failure, set
+ * KVORUM_EDGE_SEED and KVORUM_EDGE_PATH to the values it printed.
  */
 import type * as fc from 'fast-check';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { ByteReader } from '../../src/wire/bytes/varint.ts';
 
-/** What may be allocated besides what the input's length explains. */
+/** Allocation allowance that is independent of the input size. */
 const FREE_BYTES = 64 * 1024;
-/** Bytes allocated for each byte of input: objects of small records weigh more than their bytes. */
+/** Allocation allowance per input byte. Small records take more memory decoded than encoded. */
 const BYTES_PER_BYTE = 64;
 const READS_PER_BYTE = 8;
 
-/** Inputs to be tried. */
+/** Returns the number of inputs to try: KVORUM_EDGE_RUNS if set, otherwise `quick`. */
 export function edgeRuns(quick: number): number {
   const wanted = process.env['KVORUM_EDGE_RUNS'];
   if (wanted === undefined) return quick;
@@ -26,7 +30,7 @@ export function edgeRuns(quick: number): number {
   return runs;
 }
 
-/** Parameters of fast-check: the seed of the environment, so that what failed can be played again. */
+/** Returns fast-check parameters with the seed and path from the environment, for replaying a failure. */
 export function edgeParameters(numRuns: number): fc.Parameters<unknown> {
   const seed = process.env['KVORUM_EDGE_SEED'];
   const path = process.env['KVORUM_EDGE_PATH'];
@@ -39,11 +43,11 @@ export function edgeParameters(numRuns: number): fc.Parameters<unknown> {
 }
 
 export interface Usage {
-  /** Sum of the bytes asked for. */
+  /** Total bytes allocated. */
   bytes: number;
-  /** The largest single request. */
+  /** The largest single allocation, in bytes. */
   largest: number;
-  /** Bytes that ByteReader was asked for one by one. */
+  /** The number of single-byte ByteReader reads. */
   reads: number;
 }
 
@@ -62,7 +66,7 @@ interface Swap {
   readonly counting: unknown;
 }
 
-/** A stand-in that counts what its constructor is asked for. Views of what exists cost nothing. */
+/** Wraps a constructor to count the bytes it allocates. Views of existing buffers are not counted. */
 function countingConstructor(original: new (...given: never[]) => object, bytesEach: number): unknown {
   return new Proxy(original, {
     construct(target, given: unknown[], newTarget) {
@@ -124,7 +128,7 @@ export type Outcome<T> =
   | { readonly ok: true; readonly value: T }
   | { readonly ok: false; readonly error: KvError };
 
-/** Inputs tried by name: [taken, refused]. */
+/** Input counts per name, as [accepted, rejected]. */
 const tally = new Map<string, [number, number]>();
 
 export function count(name: string, taken: boolean): void {
@@ -133,20 +137,20 @@ export function count(name: string, taken: boolean): void {
   tally.set(name, counts);
 }
 
-/** How many inputs of a name were taken and refused. */
+/** Returns how many inputs were accepted and rejected under `name`. */
 export function tallyOf(name: string): { taken: number; refused: number } {
   const [taken, refused] = tally.get(name) ?? [0, 0];
   return { taken, refused };
 }
 
-/** Prints what was tried: for long runs. */
+/** Prints the input counts if KVORUM_EDGE_RUNS is set. */
 export function report(): void {
   if (process.env['KVORUM_EDGE_RUNS'] === undefined) return;
   for (const [name, [taken, refused]] of tally)
     console.log(`edges: ${name}: ${taken + refused} inputs, ${taken} taken, ${refused} refused`);
 }
 
-/** Bytes for a message. */
+/** Formats bytes as truncated hex for an error message. */
 export function shownBytes(bytes: Uint8Array): string {
   const hex = Buffer.from(bytes.subarray(0, 400)).toString('hex');
   return `${bytes.length} B ${hex}${bytes.length > 400 ? '...' : ''}`;
@@ -162,7 +166,7 @@ function checkUsage(name: string, inputBytes: number, used: Usage, input: () => 
     throw new Error(`${name}: ${used.reads} reads of ${inputBytes} bytes: ${input()}`);
 }
 
-/** What was thrown, if it is what may be thrown. */
+/** Returns `error` if it is a KvError with one of `codes`, and throws otherwise. */
 export function expected(
   name: string,
   error: unknown,
@@ -175,7 +179,10 @@ export function expected(
   throw new Error(`${name}: thrown${code}: ${text}\nfor ${input()}`);
 }
 
-/** Runs a decoder under the guard. @throws Error (of the test) for anything that is not allowed. */
+/**
+ * Runs a decoder under the guard.
+ * @throws Error if the decoder exceeds a limit or throws an unexpected error
+ */
 export function guarded<T>(
   name: string,
   bytes: Uint8Array,
@@ -205,7 +212,11 @@ export function guarded<T>(
   return { ok: false, error };
 }
 
-/** The same for code that waits; nothing else may run meanwhile. `inputBytes`: of all files that it may read. `freeBytes`: windows and buffers of fixed size. */
+/**
+ * Async version of `guarded`. No other code may run concurrently.
+ * @param inputBytes total size of the files that the decoder may read
+ * @param freeBytes allowance for fixed-size read windows and buffers
+ */
 export async function guardedAsync<T>(
   name: string,
   inputBytes: number,
@@ -226,7 +237,7 @@ export async function guardedAsync<T>(
     usage = undefined;
     install('original');
   }
-  // Files are read in windows of a fixed size, once for each thing that is opened.
+  // Check only the largest allocation, because every open allocates another fixed-size read window.
   if (used.largest > freeBytes + inputBytes * 2)
     throw new Error(
       `${name}: ${used.largest} bytes allocated at once for ${inputBytes} bytes of files: ${input()}`,

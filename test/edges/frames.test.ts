@@ -1,6 +1,7 @@
 /**
- * Streams of frames, spoilt and cut into chunks of any size: both readers of frames give what a plain reader of the whole stream gives, up to the same error, and hold
- * no more than what has come (client protocol) or one frame of the limit (peers).
+ * Fuzzes both frame readers with mutated streams split into arbitrary chunks. They must return the same
+ * frames and error as a reference parser. They may buffer only the bytes received (client protocol) or one
+ * maximum-size frame (peer protocol).
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -39,7 +40,10 @@ interface Said {
   readonly error: string | undefined;
 }
 
-/** What a stream says, read at once. `headerBytes`: of the frame behind its length, which counts them. */
+/**
+ * Reference parser that reads a whole stream at once.
+ * @param headerBytes size of the frame header after the length prefix; the length includes it
+ */
 function plainly(stream: Uint8Array, headerBytes: number): Said {
   const view = new DataView(stream.buffer, stream.byteOffset, stream.byteLength);
   const frames: string[] = [];

@@ -1,6 +1,7 @@
 /**
- * The files of the log, spoilt: opening gives entries that were appended, from the first on and without a gap, or CORRUPT with file and offset. Never other entries,
- * another error, or more memory than the files explain. Sealed anew, hostile segments may say what they like; they are still read without harm.
+ * Fuzzes the log's segment files. Opening must return a prefix of the appended entries, or fail with CORRUPT
+ * and the file and offset. Memory use must be bounded by the file sizes. Segments with recomputed checksums
+ * may yield any entries, but must still be safe to read.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -27,7 +28,7 @@ import { resealSegment } from './resealed.ts';
 const RUNS = edgeRuns(250);
 const MIB = 1024 * 1024;
 const OPTIONS = { segmentSizeBytes: 1024, preallocateBytes: 512 };
-/** Windows for reading and zeroing, and the caches of an open log. */
+/** Memory allowance for the read buffers, zero-fill buffers and caches of an open log. */
 const WINDOW_BYTES = 4 * 1024 * 1024;
 
 interface File {
@@ -53,7 +54,7 @@ async function diskOf(files: readonly File[]): Promise<MemoryDisk> {
   return disk;
 }
 
-/** A log with entries of several terms, marks, a truncation and a cut, in several segments. */
+/** Builds a log with entries of several terms and hard state updates, in several segments. */
 async function specimen(): Promise<File[]> {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
@@ -71,7 +72,7 @@ const files = await specimen();
 const whole = contents(await openLog(await diskOf(files), OPTIONS));
 const totalBytes = files.reduce((sum, { bytes }) => sum + bytes.length, 0);
 
-/** One or two files spoilt, and now and then one in another's place, doubled or missing. */
+/** Mutates one or two files, and occasionally replaces, duplicates or removes one. */
 const damage = fc.record({
   file: fc.nat(files.length - 1),
   other: fc.nat(files.length - 1),
@@ -145,7 +146,7 @@ async function openSpoilt(
   }
   const said = contents(opened.value);
   await opened.value.close();
-  // What was repaired must read back the same.
+  // A repaired log must have the same contents when reopened.
   const again: SegmentedLog = await openLog(disk, OPTIONS);
   assert.equal(contents(again), said, `opened twice: ${input()}`);
   await again.close();
@@ -189,7 +190,10 @@ test('checksums of ranges are those of their bytes', async () => {
   }
 });
 
-/** A segment of one long record, as a client's values may fill it: every 40 bytes what looks like the header of a record of `length`. */
+/**
+ * Builds a segment with one long record whose payload mimics record headers, as a client's value could. Every
+ * 40 bytes, a fake header claims `length` bytes.
+ */
 function disguised(name: string, valueBytes: number, length: number): Uint8Array<ArrayBuffer> {
   const value = new Uint8Array(valueBytes);
   const view = new DataView(value.buffer);
@@ -212,7 +216,8 @@ test('a torn record full of what looks like headers does not hold up the start',
   const sound = await openLog(await diskOf([{ name, bytes: whole }]), OPTIONS);
   assert.is(sound.lastIndex(), 1, 'the record itself is fine');
   await sound.close();
-  // Torn: its first sector never reached the disk. With a checksum of each it took minutes.
+  // Simulate a torn write: the record's first sector never reached the disk. Checksumming every fake header
+  // would take minutes.
   const torn = whole.slice();
   torn.fill(0xee, HEADER_BYTES + 256, HEADER_BYTES + 512);
   const log = await openLog(await diskOf([{ name, bytes: torn }]), OPTIONS);

@@ -1,13 +1,17 @@
 /**
- * How the tests at the edges spoil valid bytes: bit flips, wrong lengths, cuts, splices, and whatever else a broken disk, an old version or an enemy may
- * send. A spoiling is data (a list of steps), so that fast-check can replay and shrink it.
+ * Byte mutations for the fuzz tests: bit flips, wrong lengths, truncation, splices and other damage from a
+ * bad disk, an old version or an attacker. A mutation is a list of steps, so fast-check can replay and shrink
+ * it.
  *
- * Invariants: the same bytes and steps give the same result; the input is never changed; what comes out is at most MAX_SPOILT_BYTES long, and at least one
- * step long of work away from the input (a step may still happen to change nothing).
+ * Invariants:
+ * - The same bytes and steps produce the same result.
+ * - The input is never modified.
+ * - The output is at most `MAX_SPOILT_BYTES` long.
+ * - A mutation has at least one step, although a step may happen to change nothing.
  */
 import * as fc from 'fast-check';
 
-/** Nothing is made longer than this. */
+/** Maximum size of a mutated input. */
 export const MAX_SPOILT_BYTES = 256 * 1024;
 
 const KINDS = [
@@ -31,7 +35,10 @@ const KINDS = [
 ] as const;
 export type StepKind = (typeof KINDS)[number];
 
-/** `at` and `to` are places (taken modulo the length), `amount` a length or a choice; `fill` what is written. */
+/**
+ * One mutation step. `at` and `to` are offsets, modulo the length. `amount` is a length or a selector, and
+ * `fill` determines the bytes written.
+ */
 export interface Step {
   readonly kind: StepKind;
   readonly at: number;
@@ -40,7 +47,7 @@ export interface Step {
   readonly fill: number;
 }
 
-/** Bytes that mean something to somebody: ends of ranges, high bits, small counts. */
+/** Byte values likely to hit edge cases: range boundaries, high bits and small counts. */
 const TELLING_BYTES = [0, 1, 2, 3, 0x7f, 0x80, 0x81, 0xfe, 0xff];
 const HUGE_U32 = [0xffff_ffff, 0x8000_0000, 0x7fff_ffff, 0x4000_0000, 0x1000_0000, 0x00ff_ffff, 0xffff_fffc];
 const HUGE_U64 = [
@@ -65,7 +72,7 @@ const place = fc.oneof(
   { weight: 3, arbitrary: fc.nat(24) },
   { weight: 3, arbitrary: fc.nat(400) },
   { weight: 2, arbitrary: fc.nat(1 << 20) },
-  // From the end: footers, checksums, last records.
+  // Negative offsets count from the end, to hit footers, checksums and final records.
   { weight: 2, arbitrary: fc.integer({ min: -80, max: -1 }) },
 );
 
@@ -84,21 +91,21 @@ export const steps: fc.Arbitrary<Step[]> = fc.oneof(
   { weight: 1, arbitrary: fc.array(step, { minLength: 4, maxLength: 12 }) },
 );
 
-/** Bytes that nobody wrote. */
+/** Random bytes, not derived from a valid input. */
 export const noise: fc.Arbitrary<Uint8Array> = fc.oneof(
   fc.uint8Array({ maxLength: 80 }),
   fc.uint8Array({ maxLength: 2_000 }),
   fc.tuple(fc.nat(255), fc.nat(3_000)).map(([byte, length]) => new Uint8Array(length).fill(byte)),
 );
 
-/** `bytes` after the steps; `other` is a second valid input, to be spliced in. */
+/** Returns a copy of `bytes` with the steps applied. `other` is a second valid input for splicing. */
 export function spoilt(bytes: Uint8Array, other: Uint8Array, how: readonly Step[]): Uint8Array {
   let now = new Uint8Array(bytes);
   for (const one of how) now = applied(now, other, one);
   return now;
 }
 
-/** Offset of a place within [0, length); 0 of nothing. */
+/** Maps a position to an offset in [0, length). Returns 0 for an empty input. */
 function offsetOf(at: number, length: number): number {
   if (length === 0) return 0;
   return at < 0 ? Math.max(0, length + at) : at % length;
@@ -116,7 +123,7 @@ function joined(...parts: Uint8Array[]): Uint8Array<ArrayBuffer> {
   return all;
 }
 
-/** Deterministic bytes from a number. */
+/** Returns pseudo-random bytes derived from `seed`. */
 function bytesFrom(seed: number, length: number): Uint8Array {
   const bytes = new Uint8Array(length);
   let state = seed | 1;
@@ -137,7 +144,7 @@ function littleEndian(write: (view: DataView) => void, size: number): Uint8Array
   return bytes;
 }
 
-/** Writes over what stands at `at`, as far as there is room. */
+/** Overwrites `bytes` at offset `at`, dropping any excess past the end. */
 function overwritten(bytes: Uint8Array<ArrayBuffer>, at: number, by: Uint8Array): Uint8Array<ArrayBuffer> {
   bytes.set(by.subarray(0, Math.max(0, bytes.length - at)), at);
   return bytes;
@@ -157,7 +164,7 @@ function applied(bytes: Uint8Array<ArrayBuffer>, other: Uint8Array, one: Step): 
       if (bytes.length > 0) bytes[at] = amount % 2 === 0 ? choice(TELLING_BYTES, fill) : fill & 255;
       return bytes;
     case 'stepByte':
-      // A length that is a little too small or too large.
+      // Makes a length field slightly too small or too large.
       if (bytes.length > 0) bytes[at] = bytes[at]! + choice([1, -1, 2, -2, 8, -8, 64], fill);
       return bytes;
     case 'truncate':

@@ -1,6 +1,9 @@
 /**
- * What comes in between nodes: spoilt handshakes and frames on real sockets, in any chunks, left half open or dripping; and spoilt frames of every kind to a real node.
- * Who sends them loses the connection; nothing is delivered that no valid hello came before, others are served on, and the node lives.
+ * Fuzzes the peer protocol. Mutated handshakes and frames arrive over real sockets in arbitrary chunks,
+ * trickled or left half-open. A real node also receives mutated frames of every kind.
+ *
+ * The node must drop the sender's connection, deliver nothing without a valid hello, and keep serving other
+ * peers.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -68,11 +71,11 @@ const stranger = fc.record({
   other: fc.oneof(stream, noise),
   how: fc.oneof({ weight: 6, arbitrary: steps }, { weight: 1, arbitrary: fc.constant([]) }),
   chunk: fc.constantFrom(1, 3, 17, 1_000_000),
-  /** Says that it is done, or keeps the connection half open. */
+  /** If true, the sender ends the stream. Otherwise it leaves the connection half-open. */
   ends: fc.boolean(),
 });
 
-/** The ids that a stream may speak for: what its first frame says, if that is a hello which node 1 takes. */
+/** Returns true if the stream starts with a hello that node 1 accepts. */
 function mayDeliver(bytes: Uint8Array): boolean {
   if (bytes.length < 4) return false;
   const length = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
@@ -81,7 +84,7 @@ function mayDeliver(bytes: Uint8Array): boolean {
     const said = decodeHello(bytes.subarray(4, 4 + length));
     return said.clusterId === 77n && said.to === 1 && said.from > 1;
   } catch {
-    // No hello: nothing may be delivered.
+    // The first frame is not a valid hello, so nothing may be delivered.
     return false;
   }
 }
@@ -103,7 +106,8 @@ test('strangers with spoilt streams lose their connection, and nobody else does'
           if (ends) one.socket.end();
           return { one, allowed };
         });
-        // Who was greeted may stay; everybody else is cut off, at the deadline of the handshake at the latest.
+        // Connections with a valid hello may stay open. The node must close all others by the handshake
+        // timeout.
         await until(
           () => strangers.every(({ one, allowed }) => one.closed || allowed),
           'the others are closed',
@@ -112,7 +116,7 @@ test('strangers with spoilt streams lose their connection, and nobody else does'
           count('peer stream', allowed);
           one.socket.destroy();
         }
-        // What a greeted one sent may still arrive until its connection is gone.
+        // Frames from an accepted peer may still arrive until its connection closes.
         await until(() => node.tcp.stats().connections === 0, 'all are gone');
         if (!mayHear) assert.is(node.inbox.length, before, 'delivered without a hello');
       }),
@@ -195,7 +199,10 @@ const answerFrame = fc
   .map((parts) => new Uint8Array(Buffer.concat(parts)));
 const raftFrame = raftBytes.map((bytes) => Uint8Array.of(FRAME_RAFT, ...bytes));
 
-/** A whole Raft message from a node that is none of the cluster's is consensus' affair (known peers are trusted), not that of the codecs. */
+/**
+ * Returns false for well-formed Raft messages. They exercise consensus, which trusts known peers, rather than
+ * the codecs.
+ */
 function isForCodecs(payload: Uint8Array): boolean {
   if (payload[0] === FRAME_RAFT) {
     try {
@@ -209,8 +216,9 @@ function isForCodecs(payload: Uint8Array): boolean {
 }
 
 /**
- * A peer may pass on any write, that which raises an alarm among them: it is obeyed, and then writes are refused. It may take effect at any time: one that came after
- * the look for alarms is cleared with the next.
+ * Clears all alarms and runs `put`, with retries. A peer may forward any write, including one that raises an
+ * alarm and so blocks writes. That write may apply after the alarms were listed, in which case the next
+ * attempt clears it.
  */
 async function putPastAlarms(service: Service, put: () => Promise<unknown>): Promise<void> {
   for (let attempts = 1; ; attempts++) {
@@ -238,7 +246,7 @@ test('spoilt frames of every kind to a real node', async () => {
     });
     transport.setPeer(1, 'memory:1');
     const { node, store } = await lab.leader();
-    // A learner, so that the node answers it.
+    // Add the fake peer as a learner, so that the node responds to it.
     await node.service.memberAdd({ peerAddress: 'memory:2', clientAddress: 'memory:3' });
     await until(() => heard > 0);
     await fc.assert(
@@ -317,7 +325,10 @@ test('a status of another node that no client could be told is left out', async 
   }
 });
 
-/** Requests that end a node or change who is a member, and may: REMOVED, MEMBER_REMOVE. */
+/**
+ * Returns true if the payload may be a REMOVED or MEMBER_REMOVE request, which legitimately stops the node or
+ * changes the membership.
+ */
 function obeys(payload: Uint8Array): boolean {
   return payload.subarray(1, 12).some((byte) => byte === 6 || byte === 8);
 }

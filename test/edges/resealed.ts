@@ -1,6 +1,6 @@
 /**
- * Puts the checksums of spoilt files right again, so that the parsers behind them see hostile bytes that an enemy, or a bug of a writer, has sealed. As far as the
- * bytes still tell where a checksum stands; the rest is left alone.
+ * Recomputes the checksums of mutated files, so that hostile bytes reach the parsers as if an attacker or a
+ * buggy writer had produced them. Checksums that can no longer be located stay unchanged.
  */
 import { crc32 } from '../../src/storage/crc32.ts';
 import {
@@ -18,7 +18,9 @@ function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
-/** A segment of the log, by its name: the header, and the records as they follow each other. */
+/**
+ * Recomputes the header and record checksums of a log segment. The checksum seed comes from the file name.
+ */
 export function resealSegment(bytes: Bytes, name: string): Bytes {
   const seed = parseSegmentName(name)?.seed;
   if (seed === undefined || bytes.length < HEADER_BYTES) return bytes;
@@ -36,7 +38,10 @@ export function resealSegment(bytes: Bytes, name: string): Bytes {
   return bytes;
 }
 
-/** A snapshot: header, blocks, and a footer that fits them in all but the number of records. */
+/**
+ * Recomputes the header and block checksums of a snapshot and writes a matching footer. The record counts in
+ * the blocks are not corrected.
+ */
 export function resealSnapshot(bytes: Bytes): Bytes {
   if (bytes.length < 64) return bytes;
   const view = viewOf(bytes);
@@ -64,7 +69,10 @@ const FOOTER_BYTES = 64;
 const INDEX_HEADER = 8;
 const INDEX_ENTRY = 40;
 
-/** A table: blocks as its index names them, the three sections as its footer names them, the footer. */
+/**
+ * Recomputes a table's checksums: the blocks listed in the index, the three sections listed in the footer,
+ * and the footer itself.
+ */
 export function resealTable(bytes: Bytes): Bytes {
   if (bytes.length < FOOTER_BYTES) return bytes;
   const view = viewOf(bytes);
@@ -95,7 +103,7 @@ export function resealTable(bytes: Bytes): Bytes {
   return bytes;
 }
 
-/** A manifest: its length and its checksum. */
+/** Recomputes the length and checksum of a manifest. */
 export function resealManifest(bytes: Bytes): Bytes {
   if (bytes.length < 84) return bytes;
   const view = viewOf(bytes);

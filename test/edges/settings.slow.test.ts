@@ -1,6 +1,7 @@
 /**
- * What people and programs write: settings, the command line, the words of a transaction, node.json. Whatever it is, it is taken (and then means itself) or refused with
- * the code for it and a message that names the place; never another error, and nothing that it says reaches the prototypes of others.
+ * Fuzzes settings, command-line arguments, transaction syntax and node.json. Each input must be parsed
+ * faithfully, or rejected with the right code and a message that locates the problem. No input may cause any
+ * other error or pollute a prototype.
  */
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -79,7 +80,7 @@ function nested(depth: number, array: boolean): unknown {
   return value;
 }
 
-/** Values of every type, of which a few are right somewhere. */
+/** Values of every type, a few of which are valid for some setting. */
 const oddValue: fc.Arbitrary<unknown> = fc.oneof(
   fc.constantFrom<unknown>(
     Number.NaN,
@@ -117,7 +118,7 @@ const oddValue: fc.Arbitrary<unknown> = fc.oneof(
   }),
 );
 const anyName = fc.oneof(fc.constantFrom(...settingNames), fc.constantFrom(...NAMES), fc.string());
-/** Own properties only, also the one called __proto__. */
+/** Builds an object in which every pair is an own property, even `__proto__`. */
 function own(pairs: readonly (readonly [string, unknown])[]): object {
   const object = {};
   for (const [name, value] of pairs)

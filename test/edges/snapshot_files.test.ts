@@ -1,4 +1,7 @@
-/** Snapshot files, spoilt with and without their checksums put right: every record that was written, or CORRUPT with file and offset. */
+/**
+ * Fuzzes snapshot files, with and without recomputed checksums. Reading must return every written record, or
+ * fail with CORRUPT and the file and offset.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareRecords, copyRecord, type StoredRecord } from '../../src/record.ts';
@@ -23,7 +26,7 @@ const RUNS = edgeRuns(300);
 const PATH = '/data/one.kvsnap';
 const STATE = Uint8Array.from({ length: 60 }, (_, i) => i);
 
-/** A snapshot of several small blocks, put together by the format's own functions. */
+/** Builds a snapshot of several small blocks with the real encoders. */
 function specimen(seed: number): { bytes: Uint8Array; records: StoredRecord[] } {
   const random = seeded(seed);
   const model = new RecordModel();
@@ -66,7 +69,7 @@ async function readAll(disk: MemoryDisk): Promise<StoredRecord[]> {
   return records;
 }
 
-/** A version that is not today's is a later release's, where the checksum does not say otherwise. */
+/** An unknown format version counts as a later release's, unless the checksum shows corruption. */
 const CODES = ['CORRUPT', 'UNSUPPORTED_VERSION'] as const;
 
 async function play(name: string, bytes: Uint8Array): Promise<StoredRecord[] | undefined> {

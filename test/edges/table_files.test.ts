@@ -1,7 +1,12 @@
 /**
- * The files of a tree of tables, spoilt in structure: splices, wrong lengths, doubled and missing parts. As they are: everything that is read was written, or CORRUPT
- * with the place. With their checksums put right: a table may lie about its records, but opening, reading, scanning and checking it end, with answers or CORRUPT, and
- * never trap, hang, or take memory for what a length claims. test/storage/trees/byte_flip*.test.ts plays single damages of other kinds.
+ * Fuzzes the structure of LSM tree files: splices, wrong lengths, duplicated and missing parts.
+ *
+ * With the original checksums, a read must return data that was written or fail with CORRUPT and the
+ * location. With recomputed checksums, a table may return wrong records. Opening, reading, scanning and
+ * checking must still succeed or fail with CORRUPT, and never trap, hang or allocate from an untrusted
+ * length.
+ *
+ * test/storage/trees/byte_flip*.test.ts covers single corruptions of other kinds.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -22,9 +27,9 @@ import { resealManifest, resealTable } from './resealed.ts';
 
 const RUNS = edgeRuns(40);
 const FOOTER_BYTES = 64;
-/** Caches, table memory and windows of a tree, whatever it holds. */
+/** Fixed memory allowance for a tree's caches, table memory and read windows. */
 const FIXED_BYTES = 24 * 1024 * 1024;
-/** Every level is too full. */
+/** Options that make every level due for compaction. */
 const EAGER = { l0Trigger: 1, levelBaseBytes: 1 };
 const MANIFEST = `${TREE_PATH}/MANIFEST`;
 
@@ -42,7 +47,7 @@ interface Spoiling {
   readonly specimen: Specimen;
   readonly file: string;
   readonly bytes: Uint8Array;
-  /** Merge everything as soon as it is open. */
+  /** Compacts everything as soon as the tree opens. */
   readonly eager: boolean;
 }
 
@@ -60,10 +65,13 @@ const inputOf = ({ file, bytes }: Spoiling) => `${file}: ${shownBytes(bytes)}`;
 const sizeOf = ({ specimen, bytes }: Spoiling) =>
   [...specimen.files.values()].reduce((sum, one) => sum + one.length, bytes.length);
 
-/** A version that is not today's is a later release's, where the checksum does not say otherwise. */
+/** An unknown format version counts as a later release's, unless the checksum shows corruption. */
 const CODES = ['CORRUPT', 'UNSUPPORTED_VERSION'] as const;
 
-/** Runs a read: gives what it gave, undefined for CORRUPT with a place. */
+/**
+ * Runs a read under the guard. Returns its result, or undefined for an allowed error, which must name a file
+ * and an offset.
+ */
 async function read<T>(name: string, spoiling: Spoiling, run: () => Promise<T>): Promise<T | undefined> {
   const input = () => inputOf(spoiling);
   const outcome = await guardedAsync(name, sizeOf(spoiling), FIXED_BYTES, CODES, input, run);
@@ -74,7 +82,7 @@ async function read<T>(name: string, spoiling: Spoiling, run: () => Promise<T>):
   return undefined;
 }
 
-/** Opens the tree and asks it everything; `told`: the answers have to be what was written. */
+/** Opens the tree and runs every kind of read. If `told` is true, the results must match the written data. */
 async function play(name: string, spoiling: Spoiling, told: boolean): Promise<void> {
   const { specimen, file } = spoiling;
   const { model, compactRevision } = specimen;
@@ -98,7 +106,7 @@ async function play(name: string, spoiling: Spoiling, told: boolean): Promise<vo
     throw new Error(`${name}: ${text}\n${inputOf(spoiling)}`);
   } finally {
     await opened?.tree.close().catch((error: unknown) => {
-      // A tree that met damage may say so once more.
+      // A tree that found corruption may report it again on close.
       if (!(error instanceof KvError)) throw error;
     });
     ports.stop();
@@ -133,7 +141,7 @@ async function readAll(
   });
 }
 
-/** Spoils without changing the length, and leaves the footer (whose checksum is then put right) in its place. */
+/** Mutates a file but keeps its length and the footer's position, so that the checksum can be recomputed. */
 function fitted(bytes: Uint8Array, other: Uint8Array, how: readonly Step[]): Uint8Array<ArrayBuffer> {
   const now = new Uint8Array(bytes);
   const changed = spoilt(bytes, other, how);

@@ -1,4 +1,7 @@
-/** Valid bytes of every codec, made by the real encoders: what the tests at the edges spoil. Commands, results and records: test/wire/command_arbitraries.ts. */
+/**
+ * Generates valid inputs for every codec with the real encoders, for the fuzz tests to mutate. See
+ * test/wire/command_arbitraries.ts for commands, results and records.
+ */
 import * as fc from 'fast-check';
 import { ERROR_CODES, type ErrorCode, KvError } from '../../src/errors.ts';
 import type { KvState } from '../../src/kv/state_machine.ts';
@@ -47,7 +50,7 @@ export const text = fc.string({ unit: 'grapheme', maxLength: 20 });
 const number = safeInteger;
 export const clusterId = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n });
 
-/** Bytes that `write` writes for each value. */
+/** Returns an arbitrary that yields each value encoded with `write`. */
 export function written<T>(
   values: fc.Arbitrary<T>,
   write: (writer: ByteWriter, value: T) => void,
@@ -206,7 +209,7 @@ export const members: fc.Arbitrary<MembersResponse> = fc.record({
   ),
 });
 
-/** One of each answer about leases, behind one another. */
+/** One lease response of each kind, encoded back to back. */
 export interface LeaseAnswers {
   readonly kept: LeaseKeepAliveResponse;
   readonly times: LeaseTimeToLiveResponse;

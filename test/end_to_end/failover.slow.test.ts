@@ -1,4 +1,7 @@
-/** Three nodes as `kvorum local` runs them: the leader killed under load, a whole cluster stopped and started, killed and started. */
+/**
+ * Tests failover in a three-node `kvorum local` cluster: killing the leader under load, and restarting the
+ * whole cluster after a clean stop and after a kill.
+ */
 
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
@@ -22,7 +25,7 @@ const data = temporaryDirectory();
 const basePort = await localBasePort(3);
 let cluster: LocalCluster;
 
-/** All three answer, one leads, all have applied the same. */
+/** Waits until all three nodes respond, one is the leader and all have the same applied index. */
 async function settled(): Promise<NodeStatus[]> {
   return eventually('three nodes that agree', async () => {
     const nodes = await statusOf(cluster.endpoints);
@@ -56,7 +59,7 @@ test('no acknowledged write is lost when the leader is killed three times, and t
     signal(leader.pid, 'SIGKILL');
     await eventually('a write after the kill', () => (writer.acknowledged > atKill + 200 ? true : undefined));
     pausesMs.push(Math.round(writer.takeLongestPauseMs()));
-    // kvorum local starts the killed node again by itself.
+    // `kvorum local` restarts the killed node automatically.
     await eventually('the killed node to be back', async () => {
       const back = (await statusOf(cluster.endpoints)).find(({ id }) => id === leader.id);
       if (back === undefined || back.pid === leader.pid) return undefined;
@@ -76,7 +79,10 @@ test('no acknowledged write is lost when the leader is killed three times, and t
   assert.ok(Math.max(...pausesMs) < LONGEST_PAUSE_MS, `the longest pause was ${Math.max(...pausesMs)} ms`);
 });
 
-/** All three answer and one leads; under load nobody agrees for long. */
+/**
+ * Waits until all three nodes respond and one is the leader. Applied indexes rarely match under load, so they
+ * are ignored.
+ */
 async function settledEnough(): Promise<NodeStatus[]> {
   return eventually('three nodes, one leading', async () => {
     const nodes = await statusOf(cluster.endpoints);
@@ -102,7 +108,7 @@ test('a cluster that was killed whole, under load, comes back with every acknowl
   await eventually('writes', () => (writer.acknowledged > 1_000 ? true : undefined));
   const pids = (await statusOf(cluster.endpoints)).map(({ pid }) => pid);
   assert.is(pids.length, 3);
-  // Its parent first, so that it starts nothing again.
+  // Kill the parent first, so that it does not restart the nodes.
   cluster.command.child.kill('SIGKILL');
   for (const pid of pids) signal(pid, 'SIGKILL');
   await cluster.command.ended;

@@ -1,5 +1,6 @@
 /**
- * The store's threads start whatever flags its program was started with, and wherever that program is by the time when it needs them, which may be days after it has opened the store.
+ * Checks that the store's worker threads start regardless of the program's Node flags and current directory.
+ * They may start days after the store was opened.
  */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';

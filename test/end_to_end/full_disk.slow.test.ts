@@ -1,4 +1,7 @@
-/** A disk that fills up: writes are refused with NO_SPACE, reads go on, and the node takes writes again by itself once there is room. */
+/**
+ * Tests a full disk: writes fail with NO_SPACE, reads keep working, and the node accepts writes again once
+ * space is freed.
+ */
 import { spawnSync } from 'node:child_process';
 import { readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,13 +17,13 @@ import { endAll, kvorum, serve, statusOf, temporaryDirectory, whenTestEnds } fro
 const MIB = 1024 * 1024;
 const DISK_BYTES = 48 * MIB;
 
-/** A small file system of its own; undefined where this user may not mount one. */
+/** Mounts a small tmpfs and returns its path, or undefined if this user cannot mount one. */
 function smallDisk(): string | undefined {
   const directory = temporaryDirectory();
   const mounted = spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'kvorum-test', directory]);
   if (mounted.status !== 0) return undefined;
   whenTestEnds(() => {
-    // -l: also when the node's last breath still holds it.
+    // Unmount lazily, because the exiting node may still have files open.
     spawnSync('umount', ['-l', directory]);
   });
   return directory;
@@ -42,12 +45,12 @@ test('writes become NO_SPACE on a full disk while reads go on, and room heals it
       logRetainBytes: 0,
     },
   };
-  // The config file stands beside the data directory: not on the small disk.
+  // The config file is written next to the data directory, outside the small disk.
   const node = await serve({ data: disk, clientPort, peerPort, config });
   const store = await connect({ endpoints: [node.endpoint], timeoutMs: 3_000 });
   await store.put('before', 'there was room');
 
-  // Somebody else takes most of the room, the store the rest.
+  // An unrelated file takes most of the space, and the store fills the rest.
   const ballast = join(disk, 'ballast');
   const value = 'v'.repeat(100_000);
   writeFileSync(ballast, Buffer.alloc(DISK_BYTES - 16 * MIB));
@@ -68,7 +71,7 @@ test('writes become NO_SPACE on a full disk while reads go on, and room heals it
   assert.is(Buffer.from((await store.get('before')) ?? '').toString(), 'there was room');
   assert.ok(await store.get('fill/00000', { level: 'eventual' }));
   const flags = ['--endpoints', node.endpoint, '--timeout', '1500'];
-  // The store may have made some room by itself: a write that still fits is taken. Of those of this size only a few can.
+  // The store may have freed some space, and it accepts writes that still fit. Only a few of this size can.
   let larger = 0;
   await eventually('the disk to be full for good', async () => {
     const key = `no-room/${larger++}`;
@@ -99,7 +102,7 @@ test('writes become NO_SPACE on a full disk while reads go on, and room heals it
   const checked = await kvorum(['check', disk]);
   assert.is(checked.status, 0, checked.stdout);
 
-  // What was acknowledged is there after a restart too.
+  // Acknowledged writes survive a restart.
   const again = await serve({ data: disk, clientPort, peerPort, config });
   const { stdout } = await kvorum(['scan', 'fill/', '--keys-only', '--endpoints', again.endpoint]);
   assert.ok(stdout.trim().split('\n').length >= acknowledged);
@@ -125,7 +128,7 @@ test('a node whose disk was filled while it was down starts, gives what it holds
     assert.is((await kvorum(['put', 'before', 'there was room', ...endpoints])).status, 0);
     await node.command.stop(ending);
     fillDisk(disk);
-    // Its lock file used to be the first thing that had no room.
+    // The node must start even without space for its lock file.
     const again = await serve(options);
     await eventually('it to give what it holds', async () => {
       const { status, stdout } = await kvorum(['get', 'before', ...endpoints]);

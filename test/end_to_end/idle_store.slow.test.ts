@@ -1,4 +1,6 @@
-/** Programs that open a store and don't close it: they end by themselves, in good order, and not before what they wait for is done. */
+/**
+ * Checks that a program that never closes its store exits cleanly, but only after its pending calls complete.
+ */
 import { spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
@@ -10,7 +12,7 @@ import { endAll, serve, temporaryDirectory } from './processes.ts';
 const INDEX = fileURLToPath(new URL('../../src/index.js', import.meta.url));
 const LIMIT_MS = 20_000;
 
-/** Runs a program whose last lines leave the store open; fails when it does not end. */
+/** Runs a program that leaves the store open. Fails if the program does not exit. */
 async function run(program: string, path: string): Promise<string> {
   const source = `import { connect, open } from ${JSON.stringify(INDEX)};\nconst path = ${JSON.stringify(path)};\n${program}`;
   const child = spawn(process.execPath, ['--input-type=module', '-e', source], { timeout: LIMIT_MS });

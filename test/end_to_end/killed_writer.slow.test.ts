@@ -1,9 +1,12 @@
 /**
- * A store on a real disk whose process is killed at random moments, with its thread in the middle of flushes and compactions: after each kill `kvorum check`
- * finds no damage, the store opens, and it holds exactly what was acknowledged (lane_writer.ts), and what was under way whole or not at all.
+ * Kills a store's process at random times, during flushes and compactions on a real disk. After each kill,
+ * `kvorum check` must find no corruption and the store must open. It must hold exactly the acknowledged
+ * writes (see lane_writer.ts), with each in-flight write applied fully or not at all.
  *
- * KVORUM_KILLS: how many times (5; with --full 10). KVORUM_KILL_MS: the longest that a life writes (2600).
- * What a life that failed found and what it left are kept; the message names the place.
+ * KVORUM_KILLS sets the number of kills (default 5, or 10 with --full). KVORUM_KILL_MS sets the maximum time
+ * of writing before a kill (default 2600).
+ *
+ * On failure, the data from before and after the failed run is kept at the path in the error message.
  */
 import { spawn } from 'node:child_process';
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
@@ -19,7 +22,7 @@ const SHORTEST_MS = 100;
 const LONGEST_MS = Number(process.env['KVORUM_KILL_MS'] ?? 2_600);
 const LANES = 6;
 const MIB = 1024 * 1024;
-/** What only a hang, not a machine that is busy, takes. */
+/** Long enough that only a hang exceeds it, even on a busy machine. */
 const LIMIT_MS = 180_000;
 
 const CONFIG = {
@@ -37,11 +40,11 @@ const CONFIG = {
 
 interface Life {
   readonly acknowledged: readonly number[];
-  /** All that it said of it, and how far it had come. */
+  /** On failure, the writer's error output and its progress. */
   readonly problem: string | undefined;
 }
 
-/** Starts the writer on what the last one left, lets it write for a while, and kills it. */
+/** Starts the writer on the previous run's data, lets it write for `writingMs`, and kills it. */
 async function live(
   path: string,
   durability: string,
@@ -84,7 +87,10 @@ async function live(
   return { acknowledged, problem: `${isOpen ? 'writing' : 'opening'}\n${problems.join('\n')}` };
 }
 
-/** Fails with what was found, and keeps it with the directory as it is and as it was before the life (`before`, beside it). */
+/**
+ * Fails the test and keeps the directory, which holds the failure message, the current data and the copy from
+ * before the run (`before`).
+ */
 function fail(directory: string, what: string): never {
   keepDirectory(directory);
   const text = `${what}\nkept in ${directory}`;

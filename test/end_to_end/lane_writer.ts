@@ -1,14 +1,19 @@
 /**
- * A process that writes to an embedded store at full speed until it is killed (killed_writer.slow.test.ts); before that it checks what the last one left.
+ * The child process of killed_writer.slow.test.ts. It verifies the previous run's data, then writes to an
+ * embedded store at full speed until it is killed.
  *
- *     node lane_writer.js DIRECTORY CONFIG ACKNOWLEDGED     the last: for each lane, how many of its operations were acknowledged
+ *     node lane_writer.js DIRECTORY CONFIG ACKNOWLEDGED
  *
- * The work of a lane is given by its name and a number: operation n of a lane changes the same keys in the same way in every life, and a lane goes on with
- * n + 1 when n was acknowledged. So the store must hold of each lane what operations 1 to n make, or 1 to n + 1: less is a lost write, more or older a
- * resurrected one, in between a torn one.
+ * ACKNOWLEDGED lists the number of acknowledged operations per lane.
  *
- * Prints `at LANE NUMBER` for what it found, `open`, then `ok LANE NUMBER` for each acknowledgement; `bad ...` and status 1 for what must not be.
- * Whoever reads that may be slow, and the pipe full: a lane waits until its acknowledgement is out, so that never more than one of its operations is unknown.
+ * A lane is a deterministic sequence of writes: operation n makes the same changes in every run, and n + 1
+ * starts only after n is acknowledged. Each lane's keys must therefore reflect operations 1 to n, or 1 to n +
+ * 1. Missing data is a lost write, extra or older data a resurrected write, and a state in between a torn
+ * write.
+ *
+ * The process prints `at LANE NUMBER` for the recovered state, then `open`, then `ok LANE NUMBER` for each
+ * acknowledgement. On a violation it prints `bad ...` and exits with status 1. The pipe may be full, so a
+ * lane waits until its `ok` line is written. At most one operation per lane thus has an unknown outcome.
  */
 import { type BatchOperation, open, type Store } from '../../src/index.ts';
 import { sleep } from '../waiting.ts';
@@ -21,11 +26,11 @@ const FILLING = Buffer.alloc(LARGE_BYTES + KEYS, 'the quick brown fox jumps over
 interface Step {
   readonly puts: readonly { readonly key: number; readonly bytes: number }[];
   readonly deletes: readonly number[];
-  /** Keys from here to the end go first, by one command. */
+  /** A key range [from, to) that is deleted first, with one command. */
   readonly range: readonly [number, number] | undefined;
 }
 
-/** Numbers that depend on lane and operation alone (mulberry32). */
+/** Returns a mulberry32 generator seeded only by the lane and operation numbers. */
 function numbersOf(lane: number, operation: number): (below: number) => number {
   let state = (Math.imul(lane + 1, 0x9e3779b1) ^ Math.imul(operation, 0x85ebca6b)) >>> 0;
   return (below) => {
@@ -64,7 +69,7 @@ function bytesOf(operation: number, key: number, bytes: number): Buffer {
   return Buffer.concat([tag, FILLING.subarray(key, key + bytes)]);
 }
 
-/** What a lane's keys hold: the operation that put them, and how many bytes. */
+/** A lane's contents: for each key, the operation that wrote it and the value size. */
 type Content = Map<number, { operation: number; bytes: number }>;
 
 function advance(content: Content, lane: number, operation: number): void {
@@ -95,7 +100,10 @@ async function perform(store: Store, lane: number, operation: number): Promise<v
   else await store.batch(operations);
 }
 
-/** Resolves when the line is out. Not fs.writeSync: that fails with EAGAIN on a full pipe, which Node sets to non-blocking for its threads' output. */
+/**
+ * Prints a line and resolves once it is written. fs.writeSync would fail with EAGAIN on a full pipe, because
+ * Node makes the pipe non-blocking for worker thread output.
+ */
 function say(line: string): Promise<void> {
   return new Promise((resolve, reject) => {
     process.stdout.write(`${line}\n`, (error) => (error ? reject(error) : resolve()));
@@ -111,7 +119,7 @@ async function end(error: unknown): Promise<never> {
   process.exit(1);
 }
 
-/** Everything in the store, by lane; a value that no operation wrote is an error. */
+/** Returns the store's contents by lane. Throws on a value that no operation wrote. */
 async function contentsOf(store: Store, lanes: number, reverse: boolean): Promise<Map<number, number>[]> {
   const found = Array.from({ length: lanes }, () => new Map<number, number>());
   for await (const { key, value } of store.scan({ reverse })) {
@@ -143,7 +151,9 @@ function difference(found: Map<number, number>, wanted: Content): string {
     .join('; ');
 }
 
-/** The number of operations that the store shows of each lane. */
+/**
+ * Verifies the store against the acknowledged counts and returns the number of applied operations per lane.
+ */
 async function check(store: Store, acknowledged: readonly number[]): Promise<number[]> {
   const found = await contentsOf(store, acknowledged.length, acknowledged[0]! % 2 === 1);
   return acknowledged.map((number, lane) => {
@@ -166,7 +176,7 @@ async function write(store: Store, lane: number, from: number): Promise<never> {
   }
 }
 
-/** Reads that go on beside the writes, over tables that come and go. */
+/** Scans in a loop alongside the writes, while tables are created and deleted. */
 async function read(store: Store, lanes: number): Promise<never> {
   for (let round = 0; ; round++) {
     await contentsOf(store, lanes, round % 2 === 1);

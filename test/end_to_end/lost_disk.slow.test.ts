@@ -1,4 +1,7 @@
-/** A founder whose disk was emptied and that a supervisor starts again with its old command (an `emptyDir` volume, a reinstalled machine): it must not help to lose what was acknowledged. */
+/**
+ * Tests an initial member that loses its disk (an `emptyDir` volume, a reinstalled machine) and is restarted
+ * with its original command. It must not cause the loss of acknowledged writes.
+ */
 import { rmSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';

@@ -1,4 +1,7 @@
-/** A node that is killed and stays away is replaced by the spare; operators see it coming, and the audit log has it. */
+/**
+ * Checks that the spare replaces a killed node that stays down, that operators see the pending replacement,
+ * and that the audit log records it.
+ */
 // waits: for a dead member to be replaced
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';

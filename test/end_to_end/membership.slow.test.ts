@@ -1,4 +1,7 @@
-/** A cluster that grows from one node to three and shrinks back to one while a client writes; a node too far behind for the log catches up by snapshot. */
+/**
+ * A cluster that grows from one node to three and shrinks back to one while a client writes; a node too far
+ * behind for the log catches up by snapshot.
+ */
 import { readdirSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
@@ -18,13 +21,14 @@ import {
 import { contents, RecordedWriter } from './recorded_writer.ts';
 
 const MIB = 1024 * 1024;
-/** Little of the log is kept, so that a node that was away for a while needs a snapshot. */
+/** Retains little of the log, so that a node needs a snapshot after some downtime. */
 const SMALL_LOG = {
   storage: {
     logRetainBytes: 0,
     checkpointLogBytes: MIB,
     memtableSizeBytes: MIB,
-    // Space for the log is made in quarters of preallocateBytes, each synced: much smaller steps would hold up a follower that has to catch up.
+    // The log preallocates and syncs a quarter of `preallocateBytes` at a time. Much smaller steps would slow
+    // a follower that is catching up.
     segmentSizeBytes: MIB,
     preallocateBytes: MIB,
     logCacheBytes: MIB,
@@ -52,7 +56,7 @@ async function succeeds(args: string[], endpoint: string): Promise<Ended> {
   return ended;
 }
 
-/** What the nodes say, where the test is about to fail. */
+/** Prints each node's status and recent stderr, to help diagnose a failure. */
 async function tellState(): Promise<void> {
   for (const n of [0, 1, 2]) {
     const status = await kvorum(['status', '--json', '--endpoints', endpointOf(n), '--timeout', '3000']);
@@ -103,7 +107,7 @@ test('one node becomes three and one again under load, and no acknowledged write
     [first, second, third].map(({ id }) => [id, 'voter']),
   );
 
-  // The last node leads, so that its removal is the removal of a leader.
+  // Transfer leadership to the third node, to test removing a leader.
   await succeeds(['move-leader', String(third.id)], endpointOf(0));
   await nodeIs(endpointOf(0), third.id, ({ role }) => role === 'leader');
   await goesOn();
@@ -125,7 +129,7 @@ test('one node becomes three and one again under load, and no acknowledged write
   await writer.verify();
   await writer.close();
 
-  // A removed node that comes back is told by the first member that it dials.
+  // A restarted node learns of its removal from the first member that it dials.
   const back = await start(1);
   const told = await back.command.ended;
   assert.is(told.status, 0, told.stderr);
@@ -145,12 +149,12 @@ test('a node whose place in the log is gone, and a new one, catch up by snapshot
   const store = await connect({ endpoints: [endpointOf(0)], timeoutMs: 20_000 });
   const value = 'x'.repeat(20_000);
   const segments = (): string[] => readdirSync(`${data}/node-1/log`).filter((name) => name.endsWith('.log'));
-  // Until the leader has cut every segment that the third node's next entry may be in.
+  // Write until the leader has deleted every segment that could hold the third node's next entry.
   const old = segments();
   const began = performance.now();
   let round = 0;
   while (segments().some((name) => old.includes(name))) {
-    // The leader keeps the log for a silent follower for some seconds.
+    // The leader retains the log for an unresponsive follower for a few seconds.
     assert.ok(performance.now() - began < 60_000, `the log was not cut: ${segments().length} segments`);
     round++;
     await Promise.all(Array.from({ length: 20 }, (_, i) => store.put(`big/${i}`, value + round)));
@@ -167,7 +171,7 @@ test('a node whose place in the log is gone, and a new one, catch up by snapshot
   );
   await sameContents([endpointOf(0), endpointOf(1), endpointOf(2)]);
 
-  // It counts in a quorum: with the second node gone, writes need it.
+  // Check that the third node counts toward the quorum: with the second node down, writes depend on it.
   await second.command.stop('SIGKILL');
   await succeeds(['put', 'with', 'two'], `${endpointOf(0)},${endpointOf(2)}`);
   await Promise.all([first.command.stop(), back.command.stop()]);

@@ -1,4 +1,7 @@
-/** A node that is alone moves (another port, another machine, from within a program to a server of its own) and grows into a cluster there; one that cannot be reached says so. */
+/**
+ * Tests moving a single node (to another port, another machine, or from embedded use to a server) and then
+ * growing it into a cluster. An unreachable node must be reported.
+ */
 // waits: for nodes that look for each other
 import { cpSync } from 'node:fs';
 import * as assert from 'uvu/assert';
@@ -39,7 +42,7 @@ async function membersAt(endpoint: string): Promise<string[]> {
   return members.map(({ id, peerAddress, clientAddress }) => `${id} ${peerAddress} ${clientAddress}`);
 }
 
-/** A second node joins, gets the data and a vote, and takes writes. */
+/** Checks that a second node joins, receives the data, becomes a voter and accepts writes. */
 async function grows(one: ServedNode & { peers: string }, directory: string): Promise<void> {
   assert.equal(await membersAt(one.endpoint), [`1 ${one.peers} ${one.endpoint}`]);
   const two = await start(`${directory}/second`, ['--join', one.endpoint]);
@@ -87,7 +90,7 @@ test('a whole cluster moves: its nodes find each other by the list of founders t
 test('a node does not join a cluster whose leader it cannot reach, and says where it has tried', async () => {
   const directory = temporaryDirectory();
   const [nowhere, ...own] = (await freePorts(3)) as [number, number, number];
-  // Whoever is there is no node.
+  // The listener at the advertised address is not a Kvorum node.
   const stranger = (await listenOn(nowhere))!;
   stranger.on('connection', (socket) => socket.destroy());
   const one = await start(`${directory}/one`, ['--peer-advertise', `127.0.0.1:${nowhere}`]);

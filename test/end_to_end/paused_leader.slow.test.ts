@@ -1,4 +1,7 @@
-/** A leader that is stopped for five seconds and wakes (a paused virtual machine, a long collection) must neither answer stale reads nor lose writes. */
+/**
+ * A leader that resumes after a five-second pause (a suspended VM, a long GC) must neither serve stale reads
+ * nor lose writes.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -24,7 +27,7 @@ test('a leader that slept 5 s gives no stale linearizable read and no acknowledg
   endWithTest(leader.pid);
   const writer = await RecordedWriter.start(cluster.endpoints);
   const mark = await connect({ endpoints: cluster.endpoints.filter((e) => e !== leader.endpoints[0]) });
-  // Connected to the leader alone, and with reads under way when it falls asleep.
+  // This client connects only to the leader and has reads in flight during the pause.
   const reader = await connect({ endpoints: [leader.endpoints[0]!], timeoutMs: 20_000 });
   await mark.put('mark', '0');
   await eventually('writes', () => (writer.acknowledged > 300 ? true : undefined));
@@ -47,7 +50,8 @@ test('a leader that slept 5 s gives no stale linearizable read and no acknowledg
   const floor = marked;
   signal(leader.pid, 'SIGCONT');
   const lateReads = Array.from({ length: 50 }, () => read(reader));
-  // Begun after the mark was acknowledged: each must see it. Those begun earlier may be anywhere between.
+  // Reads that started after the mark was acknowledged must see it. Earlier reads may return any value up to
+  // it.
   for (const value of await Promise.all(lateReads)) {
     if (value !== undefined) assert.ok(value >= floor, `read ${value} after ${floor} was acknowledged`);
   }
@@ -72,7 +76,9 @@ test('a leader that slept 5 s gives no stale linearizable read and no acknowledg
   await cluster.command.stop();
 });
 
-/** A linearizable read; undefined when it failed in a way that allows another attempt: that is no stale read. */
+/**
+ * Performs a linearizable read. Returns undefined on a retryable error, which does not count as a stale read.
+ */
 async function read(store: Store): Promise<number | undefined> {
   try {
     return Number(new TextDecoder().decode(await store.get('mark')));

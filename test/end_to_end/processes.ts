@@ -1,8 +1,12 @@
 /**
- * Kvorum as real processes, for tests: nodes, clusters and single commands, in temporary directories and on free ports.
+ * Runs Kvorum as real processes for tests: nodes, clusters and single commands, in temporary directories and
+ * on free ports.
  *
- * Invariants: every child is ended by its own id and every temporary directory removed when the test's process ends, however it ends; nothing waits
- * without a limit, and a wait that ran out says what it waited for and what the process had printed.
+ * Invariants:
+ * - When the test process exits for any reason, it kills every child by PID and removes every temporary
+ *   directory.
+ * - Every wait has a timeout. The timeout error names the awaited condition and includes the process's
+ *   output.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -15,18 +19,24 @@ import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts, listenOn } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
 
-/** The command line, in modules. */
+/** The unbundled CLI entry point. */
 export const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
-/** The same in one file, as the package has it: it starts with half the work. */
+/** The bundled CLI as shipped in the package. Its startup costs half as much. */
 export const PACKED_MAIN = fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url));
-/** For commands whose coverage nobody measures. Without `--coverage` the modules: they alone are new when only the compiler has run. */
+/**
+ * The entry point for commands that are excluded from coverage. Runs without `--coverage` use the unbundled
+ * CLI, because the compiler alone does not update the bundle.
+ */
 export const UNMEASURED_MAIN = process.env['KVORUM_TEST_PACKED'] === '1' ? PACKED_MAIN : MAIN;
 const WAIT_MS = 30_000;
 const STOP_WAIT_MS = 15_000;
 const LEFT_OPEN_MS = 3_000;
 
 const running = new Set<ChildProcess>();
-/** Processes that are not our children (the nodes of `kvorum local`): ended with it, and once more here. */
+/**
+ * PIDs of processes that are not direct children, such as the nodes of `kvorum local`. They stop with their
+ * parent and are also killed here as a fallback.
+ */
 const strangers = new Set<number>();
 const directories = new Set<string>();
 const atExit: (() => void)[] = [];
@@ -40,14 +50,14 @@ process.on('exit', () => {
 for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(name, () => process.exit(1));
 
 /**
- * For `test.after`: ends what a test that failed left running. A store that it left open would keep the process alive: then the process is ended too,
- * as a failure.
+ * Kills the processes that a failed test left running. Use it in `test.after`. If an unclosed store still
+ * keeps the test process alive, exits with status 1.
  */
 export async function endAll(): Promise<void> {
   await endAllWithin(LEFT_OPEN_MS);
 }
 
-/** The same, where timers of a client's library may outlive the test by `leftOpenMs`. */
+/** Like `endAll`, but lets a client library's timers outlive the test by `leftOpenMs`. */
 export async function endAllWithin(leftOpenMs: number): Promise<void> {
   const ended = [...running].map((child) => new Promise((resolve) => child.on('exit', resolve)));
   for (const child of running) child.kill('SIGKILL');
@@ -60,7 +70,7 @@ export async function endAllWithin(leftOpenMs: number): Promise<void> {
   }, leftOpenMs).unref();
 }
 
-/** Runs when the test's process ends, after all children were ended. */
+/** Registers a callback that runs when the test process exits, after all children are killed. */
 export function whenTestEnds(run: () => void): void {
   atExit.push(run);
 }
@@ -71,7 +81,7 @@ export function temporaryDirectory(): string {
   return directory;
 }
 
-/** What a test that failed leaves to be looked at: this temporary directory is not removed. */
+/** Excludes a temporary directory from cleanup, so that a failure can be inspected. */
 export function keepDirectory(directory: string): void {
   directories.delete(directory);
 }
@@ -85,7 +95,7 @@ export function signal(pid: number, name: NodeJS.Signals): void {
   }
 }
 
-/** Makes sure that a node which `kvorum local` started ends with the test. */
+/** Registers a process, such as a node of `kvorum local`, to be killed when the test ends. */
 export function endWithTest(pid: number): void {
   strangers.add(pid);
 }
@@ -100,17 +110,20 @@ export interface Ended {
 export interface CommandOptions {
   readonly input?: string | Uint8Array;
   readonly env?: NodeJS.ProcessEnv;
-  /** Words before `node`: a program that starts it somewhere else (`ip netns exec NAME`). */
+  /** A command prefix that launches `node`, such as `ip netns exec NAME`. */
   readonly launcher?: readonly string[];
-  /** The command line of another release. */
+  /** Path to the CLI entry point of another release. */
   readonly main?: string | undefined;
   /** Flags of `node` itself. */
   readonly nodeFlags?: readonly string[];
 }
 
-/** Runs of each command whose coverage is measured, by a test file: that takes a third of their time, and nearly always finds the same. */
+/**
+ * Each test file measures coverage for only this many runs of a command. Measuring takes a third of the run
+ * time, and more runs rarely add coverage.
+ */
 const MEASURED_RUNS = 6;
-/** Most of what nodes do is measured where they run within a test. */
+/** The same limit for commands that start nodes. In-process tests cover most node code. */
 const MEASURED_NODES = 2;
 const NODES: readonly string[] = ['serve', 'local'];
 const runsOf = new Map<string, number>();
@@ -130,7 +143,8 @@ export class Command {
   readonly ended: Promise<Ended>;
 
   constructor(args: readonly string[], options: CommandOptions = {}) {
-    // The port that etcd's clients know by heart is for one node of the machine only.
+    // The environment below disables the etcd listener, because only one node per machine can use etcd's
+    // default port.
     const isMeasured = process.env['NODE_V8_COVERAGE'] !== undefined && !isCoveredEnough(args);
     const env = {
       ...process.env,
@@ -170,7 +184,7 @@ export class Command {
     return Buffer.concat(this.#stderr).toString();
   }
 
-  /** The first line of standard output that matches. */
+  /** Waits for the first line of stdout that matches `pattern`. */
   line(pattern: RegExp, limitMs = WAIT_MS): Promise<string> {
     return eventually(
       `${pattern} from ${this.child.spawnargs.slice(2).join(' ')}`,
@@ -184,7 +198,7 @@ export class Command {
     );
   }
 
-  /** Ends it in good order, and by force where it does not end. */
+  /** Stops the process gracefully, and sends SIGKILL if it does not exit in time. */
   async stop(name: NodeJS.Signals = 'SIGTERM'): Promise<Ended> {
     this.child.kill(name);
     const timer = setTimeout(() => this.child.kill('SIGKILL'), STOP_WAIT_MS);
@@ -196,7 +210,7 @@ export class Command {
   }
 }
 
-/** Runs one command to its end; one that does not end is ended, and its status is then null. */
+/** Runs a command to completion. On timeout the command is killed and its status is null. */
 export async function kvorum(
   args: readonly string[],
   options: CommandOptions & { limitMs?: number } = {},
@@ -214,10 +228,10 @@ export interface ServeOptions {
   readonly data: string;
   readonly clientPort: number;
   readonly peerPort: number;
-  /** Settings, as --config takes them. */
+  /** The contents of the --config file. */
   readonly config?: Record<string, unknown>;
   readonly args?: readonly string[];
-  /** As of CommandOptions. */
+  /** See `CommandOptions.main`. */
   readonly main?: string | undefined;
 }
 
@@ -228,7 +242,7 @@ export interface ServedNode {
   readonly endpoint: string;
 }
 
-/** `kvorum serve`, waiting until it listens. */
+/** Starts `kvorum serve` and waits until it listens. */
 export async function serve(options: ServeOptions): Promise<ServedNode> {
   const { data, clientPort, peerPort } = options;
   const endpoint = `127.0.0.1:${clientPort}`;
@@ -244,7 +258,10 @@ export async function serve(options: ServeOptions): Promise<ServedNode> {
   return { command, id: node, pid, endpoint };
 }
 
-/** The nodes that can be reached, as `kvorum status` shows them; asked from here, because many tests ask until something is so. */
+/**
+ * Returns the status of all reachable nodes, like `kvorum status`. Runs in-process because many tests poll
+ * it.
+ */
 export async function statusOf(endpoints: readonly string[], timeoutMs = 3_000): Promise<NodeStatus[]> {
   await using admin = connectAdmin({ endpoints, ports: realPorts(), timeoutMs });
   return await admin.clusterStatus();
@@ -264,7 +281,7 @@ export async function startLocal(
   more: readonly string[] = [],
 ): Promise<LocalCluster> {
   const args = ['local', '--nodes', String(nodes), '--data', data, '--base-port', String(basePort), ...more];
-  // Not etcd's own ports: clusters of test files that run at the same time would take them from each other.
+  // Avoid etcd's default ports, which would collide between concurrent test files.
   args.push('--etcd-port', String((await freePorts(nodes, 2))[0]));
   const command = new Command(args);
   const endpoints = Array.from({ length: nodes }, (_, i) => `127.0.0.1:${basePort + i * 10}`);
@@ -273,7 +290,7 @@ export async function startLocal(
   return { command, endpoints, data };
 }
 
-/** Ports for a `kvorum local` of so many nodes. */
+/** Finds a free base port for a `kvorum local` cluster of this many nodes. */
 export async function localBasePort(nodes: number): Promise<number> {
   for (;;) {
     const clients = await freePorts(nodes, 10);

@@ -1,8 +1,9 @@
 /**
- * A client that writes without pause and remembers what was acknowledged.
+ * A client that writes continuously and records the acknowledged writes.
  *
- * Each of its lanes writes to one key, a number that grows by one; a lane goes on with the next number only after the acknowledgement, and repeats a write
- * that failed. So in the end a key must hold the last acknowledged number, or a later one that was tried: anything less is a lost write.
+ * Each lane writes an incrementing number to one key. It advances only after an acknowledgement and retries
+ * failed writes. At the end, a key must hold the last acknowledged number or a later attempted one. A lower
+ * number means a lost write.
  */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -78,14 +79,14 @@ export class RecordedWriter {
     }
   }
 
-  /** Ends the writing; what was acknowledged is checked with `verify`. */
+  /** Stops writing. Call `verify` to check the acknowledged writes. */
   async stop(): Promise<void> {
     this.#running = false;
     await this.#done;
     assert.equal(this.#failures, [], 'no write failed for good, and revisions grew');
   }
 
-  /** No acknowledged write is lost, as `store` sees it. */
+  /** Asserts that `store` has lost no acknowledged write. */
   async verify(store: Store = this.store): Promise<void> {
     for (const { key, acknowledged, tried } of this.#lanes) {
       const value = await store.get(key);
@@ -103,7 +104,7 @@ export class RecordedWriter {
   }
 }
 
-/** Everything in a store, as one node sees it: for comparing nodes, and one node before and after. */
+/** Dumps the store as one node sees it, for comparison between nodes or over time. */
 export async function contents(
   endpoint: string,
   level: 'eventual' | 'linearizable' = 'eventual',

@@ -1,4 +1,7 @@
-/** An embedded store that fails says why, in every call from then on; one that is short of file descriptors waits for them. */
+/**
+ * Checks that a failed embedded store reports the cause in every later call, and that a store that runs out
+ * of file descriptors waits for them.
+ */
 import { spawnSync } from 'node:child_process';
 import { renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';

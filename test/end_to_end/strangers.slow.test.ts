@@ -1,4 +1,7 @@
-/** Garbage, cut and over-long frames on both ports of a live cluster: the connection is closed and everybody else is served as before. */
+/**
+ * Sends garbage, truncated and oversized frames to the client and peer ports of a live node. The node must
+ * close that connection and keep serving the others.
+ */
 import { connect as dial } from 'node:net';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
@@ -9,7 +12,10 @@ import { RecordedWriter } from './recorded_writer.ts';
 
 const CLOSED_WITHIN_MS = 15_000;
 
-/** Sends bytes and waits until the server closes; with `half` the client ends its side, as one that dies in mid-frame does. */
+/**
+ * Sends bytes and waits until the server closes the connection. With `half`, the client half-closes it, as if
+ * it had died mid-frame.
+ */
 function closedAfter(port: number, bytes: Uint8Array, half = false): Promise<number> {
   return new Promise((resolve, reject) => {
     const socket = dial(port, '127.0.0.1');
@@ -45,7 +51,7 @@ const ZEROS = Buffer.alloc(4_096);
 const ONES = Buffer.alloc(4_096, 0xff);
 const CUT = Buffer.concat([u32(100), Buffer.alloc(10, 1)]);
 
-/** The same noise in every run. */
+/** Returns deterministic pseudo-random bytes. */
 function noise(seed: number, sizeBytes: number): Buffer {
   let state = seed;
   const bytes = Buffer.alloc(sizeBytes);
@@ -53,7 +59,7 @@ function noise(seed: number, sizeBytes: number): Buffer {
     state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
     bytes[i] = state >>> 24;
   }
-  // A first length that is a plausible one half of the time, so that what follows it is looked at.
+  // Half of the inputs get a plausible length prefix, so that the node parses the rest.
   if (seed % 2 === 0) bytes.writeUInt32LE(20 + (seed % 200), 0);
   return bytes;
 }
@@ -62,7 +68,8 @@ test('strangers on the client and the peer port are closed, and clients are serv
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
   const writer = await RecordedWriter.start([node.endpoint], { lanes: 2 });
-  // Clients are served over HTTP, too (the gateway of etcd's JSON): what asks for nothing that exists is told so, and only peers speak one protocol.
+  // The client port also serves HTTP (etcd's JSON gateway), so an unknown path gets a 404. Only the peer port
+  // rejects HTTP.
   const answer = await fetch(`http://127.0.0.1:${clientPort}/`, { headers: { connection: 'close' } });
   assert.is(answer.status, 404);
   await answer.arrayBuffer();
@@ -81,7 +88,7 @@ test('strangers on the client and the peer port are closed, and clients are serv
   await writer.stop();
   await writer.verify();
   await writer.close();
-  // A command after a proper greeting that makes no sense must not end the node either.
+  // The node still serves new clients.
   const other = await connect({ endpoints: [node.endpoint] });
   await other.put('after', 'all');
   await other.close();
@@ -113,7 +120,7 @@ test('bad frames after a good greeting end that connection alone', async () => {
   assert.is((await node.command.stop()).status, 0);
 });
 
-/** What a real client sends first. */
+/** Captures the HELLO frame that a real client sends. */
 async function recordedGreeting(port: number): Promise<Buffer> {
   const { createServer } = await import('node:net');
   return new Promise((resolve, reject) => {

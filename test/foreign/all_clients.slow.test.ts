@@ -1,6 +1,7 @@
 /**
- * Clients of etcd as their users have them, all at once, against three nodes with users on and tokens that live for seconds: the leader dies, another member is cut off from the others but not
- * from its clients. Nobody loses a lease, a lock, a write or an event.
+ * Runs several unmodified etcd clients concurrently against three nodes, with auth enabled and tokens that
+ * expire within seconds. The leader is killed, and another member is partitioned from its peers but not from
+ * its clients. No client may lose a lease, a lock, a write or an event.
  */
 // waits: while the cluster is in trouble
 // needs: etcdctl, patroni, pg_ctlcluster, python3-etcd3, python3-etcd3gw
@@ -21,7 +22,7 @@ import { binariesOfPostgres, Patroni } from './patroni.ts';
 const TOKEN_MS = 3_000;
 const TTL_SECONDS = 20;
 const CALL_LIMIT_MS = 8_000;
-/** While each of the two troubles lasts, and after it. */
+/** Duration of each of the two faults, and of the recovery period after each. */
 const TROUBLE_MS = 9_000;
 const HOLD_LEASE = fileURLToPath(new URL('../../../test/foreign/hold_lease.py', import.meta.url));
 const USER = { name: 'app', password: 'secret' };
@@ -34,11 +35,11 @@ interface Held {
   readonly errors: readonly string[];
 }
 
-/** A program in Python that holds a lease for a while; `ended` gives what became of it. */
+/** Starts a Python client that holds a lease for `seconds`. `ended` resolves with its report. */
 async function python(library: string, endpoint: string, seconds: number): Promise<{ ended: Promise<Held> }> {
   const [host, port] = endpoint.split(':') as [string, string];
   const args = [HOLD_LEASE, library, host, port, USER.name, USER.password, String(seconds)];
-  // Debian's own: the libraries are its packages.
+  // Use the system Python, because the libraries are Debian packages.
   const child = spawn('/usr/bin/python3', args, { stdio: ['ignore', 'pipe', 'pipe'] });
   endWithTest(child.pid!);
   let [out, errors] = ['', ''];
@@ -62,14 +63,19 @@ async function python(library: string, endpoint: string, seconds: number): Promi
   return { ended };
 }
 
-/** What a program with the npm package `etcd3` does: a lease that is kept, a watch, and writes that are tried until they succeed. */
+/**
+ * Runs a workload with the npm package `etcd3`: a lease with keep-alive, a watch, and writes that are retried
+ * until they succeed.
+ */
 async function npmClient(endpoints: readonly string[]) {
   const client = new Etcd3({
     hosts: endpoints.map((one) => `http://${one}`),
     auth: { username: USER.name, password: USER.password },
-    // Its circuit breaker deadlocks when the call that tests a host is told that its token has expired: that call then waits for itself.
+    // Disable the library's circuit breaker. It deadlocks when its probe call gets an expired-token error and
+    // then waits for itself.
     faultHandling: { host: () => noop },
-    // As its manual advises: without a deadline it may wait for ever for a call whose connection it has lost.
+    // Set a deadline, as the library's manual advises. Otherwise a call can hang forever after its connection
+    // is lost.
     defaultCallOptions: ({ isStream }) => (isStream ? {} : { deadline: Date.now() + CALL_LIMIT_MS }),
   });
   const told: string[] = [];
@@ -92,7 +98,7 @@ async function npmClient(endpoints: readonly string[]) {
         .exec()
         .then(
           () => written.push(value),
-          // As an application does: once more, a little later.
+          // Retry after a short delay, as an application would.
           () => undefined,
         );
       await sleep(200);
@@ -107,7 +113,7 @@ async function npmClient(endpoints: readonly string[]) {
       assert.ok(written.length > 20, `${written.length} writes`);
       const last = written.at(-1)!;
       await eventually('the last event', () => (told.includes(last) ? true : undefined));
-      // A write whose answer was lost may have been made twice.
+      // A write whose response was lost may have been applied twice.
       assert.equal([...new Set(told)], written, 'every write is told, in order');
       await watcher.cancel();
       await lease.revoke();
@@ -152,7 +158,7 @@ test('all clients at once keep what they hold while the leader dies and a member
 
   const first = await trio.leader();
   const [cut, calm] = [1, 2, 3].filter((id) => id !== first) as [number, number];
-  // Libraries that know one address are given that of the member which lives through it all.
+  // Libraries that support only one endpoint connect to the member that no fault affects.
   const seconds = (4 * TROUBLE_MS) / 1_000;
   const holders = {
     'python3-etcd3': await python('etcd3', trio.endpoint(calm), seconds),
@@ -189,11 +195,11 @@ test('all clients at once keep what they hold while the leader dies and a member
     assert.equal(missing, [], `${name}: writes that are lost`);
     assert.ok(written > 20, `${name}: ${written} writes; ${errors.join('; ')}`);
   }
-  // It asks for a member with a leader, and ends where that is lost: with an etcd as well.
+  // `etcdctl watch` requires a leader and exits if its member loses the leader. It does the same with etcd.
   assert.ok(watch.child.exitCode === null || watch.errors().includes('no leader'), watch.errors());
   await Promise.all([interrupted(lock), interrupted(watch)]);
 
-  // Patroni still does what it is there for.
+  // Check that Patroni can still fail over.
   databases.kill(primary!);
   await eventually(
     'the other server to take over',

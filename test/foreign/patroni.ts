@@ -1,7 +1,8 @@
 /**
- * Two PostgreSQL servers that Patroni looks after, with the cluster under test in place of its etcd.
+ * Runs two PostgreSQL servers managed by Patroni, with the cluster under test in place of etcd.
  *
- * PostgreSQL does not run as root: then all of this belongs to the user that Debian's package has made for it.
+ * PostgreSQL refuses to run as root. Under root, all processes and files therefore belong to Debian's
+ * `postgres` user.
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { chownSync, closeSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs';
@@ -17,7 +18,7 @@ export interface PatroniOptions {
   readonly endpoints: readonly string[];
   readonly user: string;
   readonly password: string;
-  /** Of PostgreSQL's programs. */
+  /** The directory of the PostgreSQL binaries. */
   readonly binaries: string;
 }
 
@@ -35,7 +36,7 @@ export class Patroni {
     this.members = members;
   }
 
-  /** Resolves when one is the primary and the other follows it. */
+  /** Starts both servers. Resolves when one is the primary and the other its replica. */
   static async start(options: PatroniOptions): Promise<Patroni> {
     const directory = ownedDirectory();
     const ports = await freePorts(4);
@@ -53,7 +54,7 @@ export class Patroni {
     return patroni;
   }
 
-  /** The name of the server that takes writes; undefined: there is none, or there are two. */
+  /** Returns the name of the primary, or undefined unless there is exactly one. */
   async primary(): Promise<string | undefined> {
     const states = await Promise.all(this.members.map(({ rest }) => stateOf(rest)));
     const names = this.members.filter((_, at) => states[at]?.role === 'master').map(({ name }) => name);
@@ -64,7 +65,7 @@ export class Patroni {
     for (const { name } of this.members) this.kill(name);
   }
 
-  /** Ends a member with its PostgreSQL, as a lost machine does. */
+  /** Kills a member and its PostgreSQL server, to simulate a machine failure. */
   kill(name: string): void {
     const member = this.members.find((one) => one.name === name);
     if (member === undefined) return;
@@ -84,7 +85,7 @@ export class Patroni {
   }
 }
 
-/** In a place that PostgreSQL's user can reach. */
+/** Creates a temporary directory owned by the PostgreSQL user. */
 function ownedDirectory(): string {
   const directory = temporaryDirectory();
   const owner = ownerOf();
@@ -92,14 +93,14 @@ function ownedDirectory(): string {
   return directory;
 }
 
-/** Whom PostgreSQL runs as; undefined: as we do. */
+/** Returns the uid and gid to run PostgreSQL as, or undefined for the current user. */
 function ownerOf(): { readonly uid: number; readonly gid: number } | undefined {
   if (process.getuid?.() !== 0) return undefined;
   const idOf = (flag: string): number => Number(execFileSync('id', [flag, OWNER], { encoding: 'utf8' }));
   return { uid: idOf('-u'), gid: idOf('-g') };
 }
 
-/** PostgreSQL lives on without Patroni. */
+/** Kills PostgreSQL, which keeps running after Patroni dies. */
 function killPostgres(home: string): void {
   const file = join(home, 'data', 'postmaster.pid');
   if (existsSync(file)) signal(Number(readFileSync(file, 'utf8').split('\n')[0]), 'SIGKILL');
@@ -115,12 +116,12 @@ function begin(
   const home = join(directory, name);
   mkdirSync(home);
   const file = join(home, 'patroni.json');
-  // YAML takes JSON as it is.
+  // Patroni expects YAML, and JSON is valid YAML.
   writeFileSync(file, JSON.stringify(configOf(home, name, rest, port, options)));
   const owner = ownerOf();
   if (owner !== undefined) for (const path of [home, file]) chownSync(path, owner.uid, owner.gid);
   const env = { ...process.env, HOME: home };
-  // PostgreSQL outlives Patroni, and would keep a pipe open.
+  // Log to a file: PostgreSQL outlives Patroni and would keep a pipe open.
   const log = openSync(join(home, 'log'), 'w+');
   const child = spawn('patroni', [file], { cwd: home, env, stdio: ['ignore', log, log], ...owner });
   closeSync(log);
@@ -138,7 +139,7 @@ function configOf(home: string, name: string, rest: number, port: number, option
     restapi: { listen: `127.0.0.1:${rest}`, connect_address: `127.0.0.1:${rest}` },
     etcd3: { hosts: endpoints, username: user, password },
     bootstrap: {
-      // The shortest that Patroni allows.
+      // The shortest timeouts that Patroni allows.
       dcs: { ttl: 20, loop_wait: 2, retry_timeout: 5 },
       initdb: [{ encoding: 'UTF8' }, { locale: 'C' }],
     },
@@ -164,12 +165,12 @@ async function stateOf(rest: number): Promise<{ readonly role?: string; readonly
     const answer = await fetch(`http://127.0.0.1:${rest}/patroni`, { signal: AbortSignal.timeout(2_000) });
     return JSON.parse(await answer.text());
   } catch {
-    // It does not listen yet, or any more.
+    // Patroni is not listening yet, or has exited.
     return {};
   }
 }
 
-/** Where Debian keeps the programs of the newest PostgreSQL. */
+/** Returns Debian's bin directory for the newest installed PostgreSQL. */
 export function binariesOfPostgres(): string {
   const all = execFileSync('sh', ['-c', 'ls -d /usr/lib/postgresql/*/bin | sort -V'], { encoding: 'utf8' });
   return all.trim().split('\n').at(-1)!;

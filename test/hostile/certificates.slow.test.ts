@@ -1,4 +1,4 @@
-/** TLS on the port for clients: certificates that are none, or not the right ones, and connections that do not speak it. */
+/** Tests TLS on the client port with invalid or untrusted certificates and with non-TLS connections. */
 import { randomBytes } from 'node:crypto';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -17,7 +17,7 @@ import { ask, type TlsClient } from './whole_request.ts';
 
 const DAY_MS = 86_400_000;
 const REFUSED = 'refused';
-/** Why the connection is of no use, in the form of HTTP. */
+/** Status of the plain HTTP response that explains why the connection is rejected. */
 const TOLD = '400';
 
 const ours = testCertificates();
@@ -46,7 +46,7 @@ const CLIENTS: readonly Row<TlsClient | undefined>[] = [
   ['no TLS', undefined, TOLD],
 ];
 
-/** The head of a record of TLS: a handshake of so many bytes. */
+/** Builds a TLS handshake record whose header declares `length` bytes. */
 const record = (length: number, ...rest: number[]): Buffer =>
   Buffer.from([22, 3, 1, length >> 8, length & 255, ...rest]);
 const greeting = frame(OPCODE.HELLO, 0, (w) =>
@@ -129,7 +129,7 @@ test('clients', () =>
   checkRows(CLIENTS, (tls) =>
     ask(target.clients, '/v1/kv/a', { tls }).then(
       ({ status }) => String(status),
-      // With TLS 1.3 the refusal comes as an alert or as a lost connection, whichever is seen first.
+      // With TLS 1.3 the rejection appears as an alert or as a dropped connection, whichever arrives first.
       () => REFUSED,
     ),
   ));

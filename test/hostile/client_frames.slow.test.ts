@@ -1,4 +1,7 @@
-/** Frames of the client protocol that no client should send (docs/formats/tcp_protocol.md): greetings, frames that cannot be cut out of the stream, and requests that do not follow their grammar. */
+/**
+ * Tests malformed client protocol frames (docs/formats/tcp_protocol.md): invalid handshakes, broken framing,
+ * and requests that violate their grammar.
+ */
 import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
@@ -22,11 +25,11 @@ import { test } from '../suite.ts';
 import { checkRows, type Row, withoutSecret } from './rows.ts';
 import { SECRET, Target } from './target.ts';
 
-/** Of the one request that a row sends. */
+/** ID of the single request that each row sends. */
 const REQUEST = 7;
 const LAST_PING = 99;
 const IGNORED = 'ignored';
-/** A node says PING while a large request arrives. */
+/** Includes PING, which a node sends while it receives a large request. */
 const FROM_NODES_AT_ANY_TIME: ReadonlySet<number> = new Set([OPCODE.WELCOME, OPCODE.PONG, OPCODE.PING]);
 
 const hello = (more: object = {}): Uint8Array =>
@@ -329,7 +332,10 @@ function codeIn({ opcode, reader }: Frame): string {
   return result.type === 'failed' ? result.code : result.type;
 }
 
-/** The answer to REQUEST, or to the whole connection; whether the connection is closed with it. */
+/**
+ * Sends bytes. Returns the response codes for the request or the connection, plus "closed" if the node
+ * disconnects.
+ */
 async function ask(bytes: Uint8Array, isGreeted: boolean, expected: string): Promise<string> {
   const client = new RawClient(target.clients);
   const answers = (): Frame[] => client.frames.filter(({ opcode }) => !FROM_NODES_AT_ANY_TIME.has(opcode));

@@ -1,4 +1,7 @@
-/** Where rights are enforced: passwords and tokens that are none, and a client that reaches for more than it may. */
+/**
+ * Tests a node with authentication enabled against invalid passwords, invalid tokens, and requests that
+ * exceed the user's permissions.
+ */
 import { randomBytes } from 'node:crypto';
 import { signToken } from '../../src/security/tokens.ts';
 import { endAll } from '../end_to_end/processes.ts';
@@ -37,7 +40,7 @@ interface Tokens {
   readonly deleted: string;
 }
 
-/** With other claims under the same signature: 13 bytes of numbers, then the name. */
+/** Replaces the token's user name but keeps its signature. The name follows 13 bytes of numeric claims. */
 function renamed(token: string, user: string): string {
   const bytes = Buffer.from(token, 'base64url');
   return Buffer.concat([bytes.subarray(0, 13), Buffer.from(user), bytes.subarray(-32)]).toString('base64url');
@@ -68,7 +71,7 @@ type Sent = readonly [head: string, body?: string, field?: string];
 const txn = (body: string): Sent => ['POST /v1/txn', body];
 const OWN = '{"type": "delete", "key": "app/none"}';
 
-/** ann may read and write below `app/`. */
+/** The user ann may read and write keys with the prefix `app/`. */
 const RIGHTS: readonly Row<Sent>[] = [
   ["to read somebody else's key", ['GET /v1/kv/a'], DENIED],
   ['to learn whether it is there', ['HEAD /v1/kv/a'], '403'],
@@ -149,7 +152,7 @@ const ask = (head: string, authorization: string, body?: string, field?: string)
   return askHttp(target.clients, requestOf(target.clients, head, { fields, body }));
 };
 
-/** A field of what a POST by a user answers. */
+/** Sends a POST as the given user and returns one field of the JSON response. */
 async function asked(
   path: string,
   field: string,

@@ -1,4 +1,7 @@
-/** HTTP/1.1 that breaks its rules, or keeps them and means harm: one clear answer, or none, and never a second request out of the first. */
+/**
+ * Tests malformed and malicious HTTP/1.1 requests. The node sends at most one clear response and never
+ * executes a smuggled request.
+ */
 import { endAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { askHttp } from './http_bytes.ts';
@@ -10,7 +13,7 @@ const CLOSE = 'Connection: close\r\n';
 const get = (fields: string, path = '/v1/status'): string => `GET ${path} HTTP/1.1\r\n${fields}\r\n`;
 const post = (fields: string, body: string): string =>
   `POST /v1/batch HTTP/1.1\r\n${HOST}${fields}\r\n${body}`;
-/** Would be answered if it were taken for a request of its own. */
+/** The node would respond to this if it parsed it as a separate request. */
 const SMUGGLED = 'PUT /v1/kv/smuggled HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx';
 
 const REQUEST_LINES: readonly Row<string>[] = [

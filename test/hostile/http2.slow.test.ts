@@ -1,5 +1,6 @@
 /**
- * HTTP/2 and gRPC at a whole node: header blocks that lie about their tables, requests that are none, and messages that do not follow gRPC's or Protobuf's rules. What breaks the rules of frames is in
+ * Tests a running node with bad HTTP/2 and gRPC input: invalid HPACK table references, malformed requests,
+ * and invalid gRPC or Protobuf messages. Framing violations are tested in
  * test/api/grpc/http2_attacks.test.ts.
  */
 import { gzipSync } from 'node:zlib';
@@ -35,7 +36,10 @@ const whole = (block: Uint8Array): Buffer => rawFrame(HEADERS, END_HEADERS | END
 const request = (fields: Fields): Buffer => whole(literalBlock(fields));
 const bytes = (...list: number[]): Uint8Array => Uint8Array.from(list);
 
-/** A field of 4,000 bytes that is put into the table once and named by one byte 12,000 times: 48 MB of headers. */
+/**
+ * Adds a 4,000-byte field to the HPACK table, then sends 12,000 one-byte references to it. This expands to 48
+ * MB of headers.
+ */
 const UNFOLDING = Buffer.concat([
   bytes(0x40, 1, 0x78, 0x7f, 0xa1, 0x1e),
   Buffer.alloc(4_000, 0x61),
@@ -163,7 +167,10 @@ const MESSAGES: readonly Row<Call>[] = [
 
 let target: Target;
 
-/** The reason for which the stream or the connection ended; else the status of gRPC, or that of HTTP. */
+/**
+ * Sends frames. Returns the error that ended the stream or connection, or else the gRPC status, or else the
+ * HTTP status.
+ */
 async function ask(...frames: Uint8Array[]): Promise<string> {
   const client = new RawClient(Number(target.clients.split(':')[1]));
   try {
@@ -194,7 +201,7 @@ async function ask(...frames: Uint8Array[]): Promise<string> {
   }
 }
 
-/** In frames that are as long as a node takes them. */
+/** Splits a body into DATA frames of the largest size that a node accepts. */
 function dataFrames(body: Uint8Array): Buffer[] {
   const frames: Buffer[] = [];
   for (let at = 0; at + 16_384 < body.length; at += 16_384)

@@ -1,10 +1,11 @@
-/** HTTP/1.1 byte for byte, as no library would send it. */
+/** Sends raw HTTP/1.1 bytes, including requests that no library would produce. */
 import { connect } from 'node:net';
 import { withoutSecret } from './rows.ts';
 
 /**
- * Sends bytes and waits until the node closes the connection. Gives the statuses of all answers, the last with the code of the store in its body: `400 INVALID_ARGUMENT`; `closed`: there was none.
- * @param half ends the client's side, as one that dies within a request does
+ * Sends bytes and waits until the node closes the connection. Returns all response statuses, followed by the
+ * store's error code from the body: `400 INVALID_ARGUMENT`. Returns "closed" if there was no response.
+ * @param half half-closes the socket, like a client that dies in the middle of a request
  */
 export function askHttp(address: string, bytes: string | Uint8Array, half = false): Promise<string> {
   return new Promise((resolve) => {
@@ -12,7 +13,7 @@ export function askHttp(address: string, bytes: string | Uint8Array, half = fals
     const socket = connect(Number(port), host);
     const parts: Buffer[] = [];
     socket.on('data', (part) => parts.push(part));
-    // What the node does not read any more is refused by its system.
+    // A reset is expected: the OS rejects bytes that the node no longer reads.
     socket.on('error', () => undefined);
     socket.on('close', () => resolve(outcomeOf(Buffer.concat(parts).toString('latin1'))));
     const sent = typeof bytes === 'string' ? Buffer.from(bytes, 'latin1') : bytes;
@@ -28,7 +29,10 @@ function outcomeOf(answer: string): string {
   return [...statuses, ...(code === undefined ? [] : [code])].join(' ') || 'closed';
 }
 
-/** A whole request after which the connection is to be closed. `head`: `GET /v1/status`; header fields one a line. */
+/**
+ * Builds a complete request with `Connection: close`. `head` is the method and path, such as `GET
+ * /v1/status`. Each element of `fields` is one header line.
+ */
 export function requestOf(
   address: string,
   head: string,

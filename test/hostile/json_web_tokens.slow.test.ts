@@ -1,4 +1,7 @@
-/** JSON Web Tokens that are none, or not for this cluster: of its own, and of the outside issuer that it trusts. */
+/**
+ * Tests JSON Web Tokens that are invalid or not meant for this cluster. Covers the cluster's own tokens and
+ * those of a trusted external issuer.
+ */
 import { exportJWK, type JWTHeaderParameters, SignJWT } from 'jose';
 import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import {
@@ -21,7 +24,7 @@ const DENIED = '403 PERMISSION_DENIED';
 const [own, theirs, stranger] = [ecKeys(), ecKeys(), ecKeys()];
 const inSeconds = (seconds: number): number => Math.floor(Date.now() / 1_000) + seconds;
 
-/** Of the issuer, for ann, but for what is given. */
+/** Signs a token from the trusted issuer for the user ann. The arguments override the defaults. */
 function token(
   claims: Readonly<Record<string, unknown>> = {},
   header: Partial<JWTHeaderParameters> = {},
@@ -34,7 +37,7 @@ const ofCluster = (claims: Readonly<Record<string, unknown>>, key = own.privateK
   new SignJWT({ username: 'root', exp: inSeconds(600), ...claims })
     .setProtectedHeader({ alg: 'ES256' })
     .sign(key);
-/** With another middle or end. */
+/** Returns a token with one of its dot-separated parts replaced. */
 const changed = async (part: number, text: string): Promise<string> =>
   (await token()).split('.').with(part, text).join('.');
 const base64 = (text: string): string => Buffer.from(text).toString('base64url');

@@ -1,4 +1,7 @@
-/** Messages over a NATS server that no client should send (docs/formats/nats_protocol.md): calls, their headers and payloads, and packets of byte streams. */
+/**
+ * Tests malformed messages sent through a NATS server (docs/formats/nats_protocol.md): calls, their headers
+ * and payloads, and byte stream packets.
+ */
 // needs: nats-server
 import { connect, createInbox, headers, type NatsConnection } from '@nats-io/transport-node';
 import { subjectsOf } from '../../src/nats/subjects.ts';
@@ -104,7 +107,7 @@ if (binaries !== undefined) {
   let target: Target;
   let client: NatsConnection;
 
-  /** The code of the first answer. */
+  /** Sends a request and returns the code of the first response. */
   const ask = async ({ call, data = '', fields = {} }: Sent, expected: string): Promise<string> => {
     const given = headers();
     for (const [name, value] of Object.entries(fields)) given.set(name, value);

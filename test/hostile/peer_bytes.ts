@@ -1,4 +1,4 @@
-/** The port for other nodes, byte for byte: greetings with anything wrong in them, and what is heard in answer. */
+/** Sends raw bytes, such as malformed handshakes, to the peer port and summarizes the responses. */
 import type { Socket } from 'node:net';
 import { errorCodeOf } from '../../src/errors.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
@@ -7,7 +7,7 @@ import { framed, Stranger } from '../transports/tcp_lab.ts';
 import { until } from '../waiting.ts';
 
 export const KVPR = Buffer.from('KVPR');
-/** The node that strangers say they are. */
+/** The node ID that test connections claim. */
 export const OTHER = 5;
 
 export interface Greeting {
@@ -18,14 +18,17 @@ export interface Greeting {
   readonly more?: Uint8Array;
 }
 
-/** A hello that node 1 of this cluster takes, but for what is given. */
+/** Builds a hello that node 1 of this cluster accepts. `greeting` overrides individual fields. */
 export function hello(cluster: bigint, greeting: Greeting = {}): Buffer {
   const { magic = KVPR, version = 1, from = OTHER, to = 1, more = new Uint8Array(0) } = greeting;
   const out = new ByteWriter().u8(1).raw(magic).u8(version);
   return framed(out.bigU64(cluster).varint(from).varint(to).raw(more).finish());
 }
 
-/** Sends bytes; gives what is heard, and whether the connection goes on: `served` answers a ping, `closed` is over. */
+/**
+ * Sends bytes. Returns the responses and the connection's final state: "served" if the node still answers a
+ * ping, otherwise "closed".
+ */
 export async function talk(socket: Socket, bytes: Uint8Array): Promise<string> {
   const stranger = new Stranger(socket);
   try {

@@ -1,4 +1,6 @@
-/** TLS between nodes: who shows no certificate, or that of somebody else, is told so and closed. */
+/**
+ * Tests TLS between nodes. A peer with a missing or wrong certificate receives an error and is disconnected.
+ */
 import { connect as connectPlain } from 'node:net';
 import { connect } from 'node:tls';
 import { FIRST_PROBE_ID } from '../../transports/probe.ts';

@@ -1,4 +1,4 @@
-/** What comes to the port for other nodes without coming from one, or from one that has gone wrong (docs/formats/peer_protocol.md). */
+/** Tests the peer port with input from non-peers and from faulty peers (docs/formats/peer_protocol.md). */
 import { connect } from 'node:net';
 import {
   FRAME_INTRODUCTION,
@@ -57,7 +57,7 @@ const HANDSHAKES: readonly Row<() => Buffer>[] = [
 ];
 
 const data = (...bytes: number[]): Buffer => framed(Uint8Array.of(KIND_DATA, ...bytes));
-/** Raft's message, version 1: from OTHER to node 1. */
+/** Builds a version 1 Raft message from `OTHER` to node 1. */
 const raft = (type: number, ...rest: number[]): Buffer => data(FRAME_RAFT, 1, type, OTHER, 1, ...rest);
 const SERVED = 'welcome, served';
 
@@ -95,7 +95,7 @@ test.before(async () => {
 
 test('handshakes', () => checkRows(HANDSHAKES, (bytes) => ask(bytes())));
 
-// One after the other: a peer has one connection, and the newer ends the older.
+// Rows run sequentially, because a new connection from a peer closes its previous one.
 test('frames', async () => {
   for (const row of FRAMES) await checkRows([row], (bytes) => ask(Buffer.concat([hello(), bytes])));
 });

@@ -1,4 +1,6 @@
-/** Paths, queries, headers and JSON that people and programs send by mistake, or on purpose: to the REST routes and to the gateway for clients of etcd. */
+/**
+ * Tests the REST routes and the etcd gateway with malformed or malicious paths, queries, headers and JSON.
+ */
 import { endAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { askHttp, requestOf } from './http_bytes.ts';

@@ -1,14 +1,14 @@
-/** Tables of bad inputs: each row has a name, what is sent, and what must come back. */
+/** Runs table-driven tests of bad input. Each row has a name, an input and the expected response. */
 import * as assert from 'uvu/assert';
 import { SECRET } from './target.ts';
 
 export type Row<Input> = readonly [name: string, input: Input, expected: string];
 
 const AT_ONCE = 8;
-/** Longer than any deadline of the node that a row waits for. */
+/** Exceeds every node timeout that a row waits for. */
 const LIMIT_MS = 15_000;
 
-/** Sends every row, several at a time, and compares what comes back; all that differ are shown together. */
+/** Sends all rows, several at a time, and checks the responses. Reports all mismatches together. */
 export async function checkRows<Input>(
   rows: readonly Row<Input>[],
   ask: (input: Input, expected: string) => Promise<string>,
@@ -39,7 +39,7 @@ async function within(answer: Promise<string>): Promise<string> {
   }
 }
 
-/** What an answer says must not repeat what it was asked with. */
+/** Returns the response unchanged, or a failure message if it echoes the secret from the request. */
 export function withoutSecret(answer: string): string {
   return answer.includes(SECRET) ? `the answer repeats a secret: ${answer}` : answer;
 }

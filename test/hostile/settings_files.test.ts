@@ -1,4 +1,7 @@
-/** Files that commands read: settings and snapshots as people break them. Each is refused with its code and its line, no message shows a secret, and nothing is made of half a file. */
+/**
+ * Tests commands with broken settings and snapshot files. Each file is rejected with an error code and a line
+ * number. No message reveals a secret, and no partial file is used.
+ */
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -14,7 +17,7 @@ import { test } from '../suite.ts';
 import { checkRows, type Row } from './rows.ts';
 import { SECRET } from './target.ts';
 
-/** Of the secret: without quotation marks they are a number. */
+/** The digits of the secret. Unquoted, they parse as a number. */
 const DIGITS = SECRET.replace(/\D/g, '');
 
 const folder = mkdtempSync(join(tmpdir(), 'kvorum-hostile-'));
@@ -27,7 +30,7 @@ function fileWith(content: string | Uint8Array, ending: string): string {
   return path;
 }
 
-/** The code, and the line where there is one. */
+/** Returns the code of the error that `run` throws, with the line number if there is one. */
 async function refusalOf(run: () => unknown): Promise<string> {
   try {
     await run();
@@ -47,7 +50,7 @@ const WRONG = 'CONFIG_INVALID';
 const FIRST = 'CONFIG_INVALID, line 1';
 const THIRD = 'CONFIG_INVALID, line 3';
 const deep = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels);
-/** Nine lists of nine lists of ...: a billion times one word. */
+/** The "billion laughs" document: nested YAML aliases, nine per level, that expand exponentially. */
 const LAUGHS = Array.from(
   { length: 10 },
   (_, i) =>

@@ -1,8 +1,13 @@
 /**
- * The node that an area of bad inputs is sent to: a `kvorum serve` of its own on loopback, with a few keys in it.
+ * The node under test for a suite of bad inputs: a dedicated `kvorum serve` process on loopback that holds a
+ * few keys.
  *
- * `checkUnharmed` is what every area ends with: the process is the same, others write and read, the store holds what it held before, no connection and no call is left over, memory has
- * not grown by what the inputs announced, and the log is short, without secrets, control characters or failures of the node's own.
+ * Every suite ends with `checkUnharmed`, which verifies that:
+ * - The same process still runs, and other clients can write and read.
+ * - The stored data is unchanged.
+ * - No connection or call has leaked.
+ * - Memory has not grown by the sizes that the inputs declared.
+ * - The log is short and contains no secrets, control characters or internal errors.
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -12,18 +17,21 @@ import { Command, temporaryDirectory } from '../end_to_end/processes.ts';
 import { eventually } from '../waiting.ts';
 import { ask, type TlsClient } from './whole_request.ts';
 
-/** Every password, token and value of these tests that must stay out of logs and answers has this text in it. */
+/** Marker contained in every test password, token and value that must not appear in logs or responses. */
 export const SECRET = 'sesame7431';
 export const ROOT = { user: 'root', password: `${SECRET}-root` } as const;
 
 const MIB = 1024 * 1024;
-/** What requests, compiled code and garbage may add. A frame, a body or a message that is announced and never comes would take more. */
+/**
+ * Allowed memory growth from requests, compiled code and garbage. Allocating for a frame, body or message
+ * that is declared but never sent would exceed it.
+ */
 const MAX_GROWTH_BYTES = 160 * MIB;
-/** However many inputs there are. */
+/** Maximum log size, regardless of the number of inputs. */
 const MAX_LOG_BYTES = 64 * 1024;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
 const CONTROL_CHARACTERS = /[\u0000-\u0009\u000b-\u001f\u007f-\u009f\u2028\u2029]/;
-/** Of the system's list: the connection stands, or the other side alone has ended it. */
+/** The ESTABLISHED and CLOSE_WAIT states in /proc/net/tcp. */
 const HELD_STATES: ReadonlySet<string> = new Set(['01', '08']);
 const WITNESSES: readonly (readonly [string, string])[] = [
   ['a', 'first'],
@@ -35,15 +43,15 @@ const WITNESSES: readonly (readonly [string, string])[] = [
 export interface TargetOptions {
   readonly args?: readonly string[];
   readonly env?: NodeJS.ProcessEnv;
-  /** Enforces rights, with the user ROOT. */
+  /** Enables authentication with the user `ROOT`. */
   readonly rights?: boolean;
-  /** What a client needs to be served, where the settings ask for TLS. */
+  /** Client TLS options, needed if the node's settings require TLS. */
   readonly tls?: TlsClient;
 }
 
 export class Target {
   readonly command: Command;
-  /** HOST:PORT for clients of every kind. */
+  /** HOST:PORT for all client protocols. */
   readonly clients: string;
   /** HOST:PORT for other nodes. */
   readonly peers: string;
@@ -75,12 +83,15 @@ export class Target {
     return target;
   }
 
-  /** A client as any program has it, which may do everything. */
+  /** Connects an ordinary client with root permissions. */
   connect(): ReturnType<typeof connect> {
     return connect({ endpoints: [this.clients], ...ROOT });
   }
 
-  /** To be called once all rows of an area have their answers. Stops the node. */
+  /**
+   * Checks that the inputs did no damage, then stops the node. Call it after all rows of a suite have
+   * finished.
+   */
   async checkUnharmed(): Promise<void> {
     const found: readonly Readonly<Record<string, string>>[] = JSON.parse(await this.#get('kv')).entries;
     assert.equal(
@@ -137,7 +148,7 @@ export class Target {
     return new Map(lines.map((line) => [line.replace(/ \S+$/, ''), Number(/\S+$/.exec(line)?.[0])]));
   }
 
-  /** Connections that others have made to this node, where the system tells; 0 elsewhere. */
+  /** Counts the node's inbound connections. Returns 0 on platforms other than Linux. */
   #connections(): number {
     if (process.platform !== 'linux') return 0;
     const ports = [this.clients, this.peers].map((address) => Number(address.split(':')[1]));

@@ -1,4 +1,4 @@
-/** A request as any program sends it, over a connection of its own: plain, or over TLS. */
+/** Sends a well-formed HTTP request over a dedicated connection, with or without TLS. */
 import { request as overTcp, type RequestOptions } from 'node:http';
 import { request as overTls } from 'node:https';
 import type { SecureContextOptions, SecureVersion } from 'node:tls';
@@ -11,7 +11,7 @@ export interface Sent {
   readonly method?: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string | undefined;
-  /** Certificates; undefined: without TLS. */
+  /** Certificates for TLS, or undefined for plain HTTP. */
   readonly tls?: TlsClient | undefined;
 }
 

@@ -1,4 +1,7 @@
-/** Alarms: what they refuse, who may take them back, retries across them, and that they are part of the state. */
+/**
+ * Tests alarms: which commands they block, who may clear them, retries that span an alarm, and their
+ * persistence in the state.
+ */
 
 import * as assert from 'uvu/assert';
 import { MAX_ALARMS } from '../../src/kv/alarms.ts';

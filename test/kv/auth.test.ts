@@ -1,4 +1,7 @@
-/** Users, roles and rights in the state machine: every change and every refusal, and what survives a restart. */
+/**
+ * Tests users, roles and permissions in the state machine: every change, every rejection, and persistence
+ * across a restart.
+ */
 
 import * as assert from 'uvu/assert';
 import type { ErrorCode } from '../../src/errors.ts';
@@ -42,7 +45,7 @@ class AuthStore extends Store {
     return this.run(this.asked(user, command));
   }
 
-  /** root, and a user `ann` with the role `app`. */
+  /** Creates a store with authentication enabled, the root user, and a user `ann` with the role `app`. */
   static enabled(...grants: Grant[]): AuthStore {
     const store = new AuthStore();
     const outcomes = store.change(
@@ -250,7 +253,7 @@ test('a session is used by who opened it alone', () => {
   assert.is(answer.type, 'put');
   assert.is(codeOf(enabled.as('bob', write(put('b', ''), { ...id, sequence: 2 }))), 'SESSION_EXPIRED');
   assert.is(codeOf(enabled.as('bob', { type: 'closeSession', session })), 'SESSION_EXPIRED');
-  // Across a restart, too.
+  // The same holds after a restart.
   const restarted = new AuthStore();
   restarted.machine.restore(decodeState(encodeState(enabled.machine.captureState())));
   assert.is(codeOf(restarted.as('bob', write(put('b', ''), { ...id, sequence: 2 }))), 'SESSION_EXPIRED');
@@ -258,7 +261,7 @@ test('a session is used by who opened it alone', () => {
     restarted.as('ann', write(put('a', 'other', { prevKv: true }), { ...id, sequence: 2 })),
     answer,
   );
-  // One that was opened before rights were enforced is of no use.
+  // A session opened before authentication was enabled is no longer valid.
   for (const user of ['root']) {
     store.change(
       { type: 'userAdd', user, passwordHash: HASH },

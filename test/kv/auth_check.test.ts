@@ -1,4 +1,7 @@
-/** Rights on ranges of keys, against a model that asks of each place between the bounds whether some grant covers it; and of whole transactions. */
+/**
+ * Tests permission checks for key ranges and whole transactions. The reference model checks that some grant
+ * covers each point of a range.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { AuthTable } from '../../src/kv/auth/auth.ts';
@@ -12,7 +15,7 @@ import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { LIMITS, NO_ID } from './commands.ts';
 
-// Few and short keys, so that bounds meet.
+// A small key space makes range bounds coincide often.
 const shortKey = fc.uint8Array({ min: 0, max: 2, maxLength: 3 }).map((tail) => Uint8Array.of(1, ...tail));
 const someEnd = fc.option(fc.oneof(shortKey, fc.constant(Uint8Array.of(2))), { nil: undefined });
 const grant: fc.Arbitrary<Grant> = fc.record({
@@ -27,7 +30,10 @@ function holds(grant: { key: Uint8Array; end: Uint8Array | undefined }, key: Uin
   return compareKeys(grant.key, key) <= 0 && compareKeys(key, grant.end) < 0;
 }
 
-/** Coverage can end only where a grant ends: at its end, or just behind its one key. */
+/**
+ * Returns whether the grants cover a range. A gap can open only where a grant ends: at its end key, or just
+ * after its single key.
+ */
 function covered(
   grants: readonly { key: Uint8Array; end: Uint8Array | undefined }[],
   { key, end }: { key: Uint8Array; end: Uint8Array | undefined },
@@ -100,7 +106,7 @@ const command: fc.Arbitrary<PlainCommand> = fc.record({
   failure: fc.array(operation, { maxLength: 2 }),
 });
 
-/** What a transaction reads and writes, said once more. */
+/** Computes a transaction's read and write sets, independently of the production code. */
 function touched(one: PlainCommand | TxnOp, leased: readonly Uint8Array[]) {
   const reads: { key: Uint8Array; end: Uint8Array | undefined }[] = [];
   const writes: { key: Uint8Array; end: Uint8Array | undefined }[] = [];

@@ -1,6 +1,4 @@
-/**
- * Short ways to write commands in tests, and a state machine on the plain engine with a log index of its own.
- */
+/** Command builders for tests, and a state machine on `PlainEngine` that tracks its own log index. */
 import type {
   Command,
   CommandResult,
@@ -105,7 +103,7 @@ export function txn(
   return { type: 'txn', id, compares, success, failure };
 }
 
-/** What a command was refused with; 'fine': it was not. */
+/** Returns the error code of a rejected command, or 'fine' on success. */
 export function code(result: CommandResult): string {
   return result.type === 'failed' ? result.code : 'fine';
 }
@@ -114,7 +112,7 @@ export function asTxn(result: CommandResult): TxnResult {
   return result;
 }
 
-/** What a test looks at in a record. */
+/** Returns the fields of a record that tests compare. */
 export function shown(record: StoredRecord | undefined): unknown {
   if (record === undefined) return undefined;
   const { createRevision, modRevision, version } = record;
@@ -128,7 +126,7 @@ export class Store {
   timeMs = 1_000;
   private readonly limits: StateMachineLimits;
 
-  /** `limits`: those that the log's entries name. */
+  /** @param limits the limits recorded in each log entry */
   constructor(limits: Partial<StateMachineLimits> = {}) {
     this.limits = { ...LIMITS, ...limits };
     this.machine = new StateMachine({ engine: this.engine, limits: LIMITS });

@@ -1,4 +1,7 @@
-/** How far history goes by itself: by revisions, by hours, with somebody reading, and when room is short. */
+/**
+ * Tests the target of automatic history compaction: retention by revisions and by hours, pinned revisions,
+ * and low disk space.
+ */
 
 import * as assert from 'uvu/assert';
 import { compactTarget } from '../../src/kv/compaction.ts';
@@ -8,7 +11,7 @@ const HOUR_MS = 3_600_000;
 const store = {
   revision: 10_000,
   compactRevision: 2_000,
-  /** One revision a second; nothing is known of the first hundred. */
+  /** One revision per second. The times of the first hundred are unknown. */
   revisionAt: (timeMs: number) => (timeMs < 100_000 ? undefined : Math.floor(timeMs / 1_000)),
 };
 const NOW_MS = 10_000_000;

@@ -1,7 +1,8 @@
 /**
- * The same transactions and ranges to the state machine and to a real etcd: the answers must agree in every field. Skipped with a line where etcd is not installed.
+ * Sends the same transactions and ranges to the state machine and to a real etcd. The responses must match in
+ * every field. Skipped with a message if etcd is not installed.
  *
- * Both stores begin empty and get the same writes, so revisions agree without a mapping.
+ * Both stores start empty and receive the same writes, so their revisions match without a mapping.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -230,7 +231,8 @@ test('random transactions get the same answers from the state machine and from e
     for (const [success, when, failure] of cases) {
       const body = { compares: when, success, failure };
       const ours = ourText(store.run(txn(success, when, failure)));
-      // etcd takes a put that meets the delete of a later nested transaction; two versions of a key at one revision are refused here.
+      // etcd accepts a put that overlaps a delete in a later nested transaction. Kvorum rejects it, because
+      // the key would have two versions at one revision.
       if (ours === DUPLICATE && JSON.stringify(txnJson(body)).includes('request_txn')) continue;
       assert.is(ours, etcdText(await post(txnJson(body))), JSON.stringify(txnJson(body)));
       agreed++;

@@ -1,4 +1,7 @@
-/** The leases as rows of bytes: always what a table written out from scratch would give, and never changed after it was captured. */
+/**
+ * Tests the encoded lease rows. They always equal a fresh encoding of the table and never change after they
+ * are captured.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { LeaseTable } from '../../src/kv/lease_table.ts';
@@ -59,7 +62,7 @@ test('the captured rows are those of the leases, in the order of granting, throu
             else table.adjustKeyCount(table.get(id)!, one.more);
           }
         }
-        // What was captured before is as it was: a cut of one moment.
+        // The earlier capture is a point-in-time snapshot and must not have changed.
         if (before !== undefined) assert.equal(before.rows, copy);
         const rows = rowsIn(table);
         const captured = table.capture();

@@ -1,4 +1,4 @@
-/** Leases in the state machine: granting, attaching, renewing, and both ends. */
+/** Tests leases in the state machine: grant, attach, renew, revoke and expire. */
 
 import * as assert from 'uvu/assert';
 import { LeaseTable } from '../../src/kv/lease_table.ts';
@@ -16,7 +16,7 @@ function grant(store: Store, lease: bigint, ttlMs: number): CommandResult {
 function revoke(store: Store, lease: bigint): CommandResult {
   return store.run({ type: 'leaseRevoke', id: NO_ID, lease });
 }
-/** The keys that the index names. */
+/** Returns the keys that the lease index lists for a lease. */
 function attached(store: Store, lease: bigint): string[] {
   const rows = store.engine.range(leaseRows(lease), store.machine.revision, false, 100);
   return rows.map((row) => keyName(keyOfLeaseRow(row.key)!));

@@ -1,4 +1,7 @@
-/** What bounds a command in apply: constants, and what its log entry says; never the settings of the node that applies it. */
+/**
+ * Tests that apply takes a command's limits from constants and from its log entry, never from the local
+ * node's settings.
+ */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import type { KvError } from '../../src/errors.ts';
@@ -31,7 +34,7 @@ test('no setting allows more than apply carries out', () => {
   }
 });
 
-/** The commands of an old log, one entry each. */
+/** Applies the commands, one per entry, as in an old log whose entries record no limits. */
 function replay(settings: StateMachineLimits, commands: readonly Command[]): CommandResult[] {
   const machine = new StateMachine({ engine: new PlainEngine(), limits: settings });
   return commands.map((command, at) => machine.apply({ index: at + 1, term: 1, timeMs: 1_000 }, command));

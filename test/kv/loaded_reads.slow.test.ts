@@ -1,6 +1,7 @@
 /**
- * How an entry's reads come into memory decides nothing: commands have the same results and leave the same state whether reads are loaded ahead, in part or not at all. And what
- * the commands of an entry write beyond what they carry is bounded. (Memory: loads.slow.test.ts.)
+ * Tests that commands produce the same results and state whether their reads are prefetched fully, partly or
+ * not at all. Also tests the limit on an entry's write amplification. Memory use is tested in
+ * loads.slow.test.ts.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -14,7 +15,7 @@ import { PlainEngine } from './plain_engine.ts';
 import { anyCommand, NAMES } from './random_commands.ts';
 import { BIG, engineOn, MIB, name, Replica, tablesTree } from './replicas.ts';
 
-/** Limits that random commands meet. */
+/** Limits low enough for random commands to reach. */
 const TIGHT = {
   ...LIMITS,
   maxDeleteRangeKeys: 1,
@@ -42,7 +43,7 @@ test('results and state are the same, whatever the memory holds and whatever the
         new Replica(engineOn(new ColdTree(await tablesTree()), 2_000), limits),
         new Replica(engineOn(new ColdTree(await tablesTree())), limits),
       ];
-      // One of them has somebody who wants the values that are replaced.
+      // One replica has an event listener that requests previous values.
       replicas[4]!.machine.writer.onEvents = () => undefined;
       replicas[4]!.machine.writer.eventsWithPrevious = true;
       const leases = [7n, 8n].map((lease): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e9 }));
@@ -65,7 +66,8 @@ test('results and state are the same, whatever the memory holds and whatever the
       for (const other of states) assert.equal(other, state);
       for (const replica of replicas) await replica.close();
     });
-  // Half of the runs each: how much is refused must not hang on how often the tight limits are drawn.
+  // Split the runs evenly, so that the rejection count does not depend on how often the tight limits are
+  // drawn.
   for (const roomy of [false, true]) await fc.assert(propertyOf(roomy), { numRuns: 15 });
   assert.ok(refused > 10, `${refused} commands were refused for their size`);
 });

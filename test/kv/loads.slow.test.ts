@@ -1,4 +1,4 @@
-/** What is held for an entry is bounded, however much its commands look at. */
+/** Tests that the memory held for an entry is bounded, however much data its commands read. */
 
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -12,19 +12,22 @@ import { BIG, engineOn, MIB, name, Replica, STATE, tablesTree } from './replicas
 setFlagsFromString('--expose-gc');
 const collectGarbage: unknown = runInNewContext('gc');
 
-/** Bytes that are held outside of the heap, where keys and values lie. */
+/** Returns the off-heap bytes in use. Keys and values are stored off-heap. */
 function heldBytes(): number {
   if (typeof collectGarbage !== 'function') throw new Error('there is no gc()');
   collectGarbage();
   return process.memoryUsage().arrayBuffers;
 }
 
-/** 64 MiB loaded, some pages on their way, up to 16 MiB of a result twice, and the pool of memory in which the tree merges: 128 MiB. */
+/**
+ * Allows for 64 MiB of prefetched data, some pages in flight, two copies of a result of up to 16 MiB, and the
+ * tree's 128 MiB compaction pool.
+ */
 const MOST = 256 * MIB;
 const VALUE_BYTES = 256 * 1024;
 const KEYS = 400;
 
-/** 100 MiB on the disk, and nothing in memory. */
+/** Creates a store with 100 MiB on disk and nothing in memory. */
 async function largeStore(): Promise<{ replica: Replica; tree: ColdTree }> {
   const tables = await tablesTree();
   const tree = new ColdTree(tables);
@@ -38,12 +41,12 @@ async function largeStore(): Promise<{ replica: Replica; tree: ColdTree }> {
     if (engine.behind) await engine.caughtUp();
   }
   await replica.checkpoint();
-  // Merging takes memory of its own.
+  // Wait for compaction, which uses additional memory.
   await tables.settled();
   return { replica, tree };
 }
 
-/** The most that is held while the tree is read in the course of some work. */
+/** Runs `work` and returns the peak memory use sampled during its tree reads. */
 function mostHeld(tree: ColdTree, work: () => void): number {
   let most = 0;
   const { scanNow } = tree;
@@ -64,11 +67,11 @@ test('what is held for an entry is bounded, though its ranges name the whole sto
   const engine = replica.engine as StorageEngine;
   const everywhere = Array.from({ length: 100 }, (_, n) => compare('value', '!=', name(n), 'x', 'z'));
   const before = heldBytes();
-  // Values are compared, so they are needed: 100 times 100 MiB.
+  // Value comparisons need the values: 100 comparisons over 100 MiB each.
   await engine.load(machine.reads(txn([put('new', '')], everywhere), BIG));
   const ahead = tree.bytesAhead;
   assert.ok(ahead > 48 * MIB && ahead < 80 * MIB, `${ahead} bytes were read ahead`);
-  // What was left out is read in its turn, and not kept.
+  // Data that was not prefetched is read on demand and not retained.
   const context = { index: 1_000, term: 1, timeMs: 2_000, limits: BIG };
   const peak = mostHeld(tree, () => {
     const result = machine.apply(context, txn([put('new', '')], everywhere.slice(0, 1)));
@@ -80,7 +83,7 @@ test('what is held for an entry is bounded, though its ranges name the whole sto
   engine.afterEntry(1_000, 1, () => STATE);
   assert.ok(tree.largestPageNow <= MIB + VALUE_BYTES, `a page of ${tree.largestPageNow} bytes`);
 
-  // No value is needed to remove keys, to count them or to look at their versions.
+  // Deleting keys, counting them and comparing their versions need no values.
   const lean = txn(
     [remove('a', 'j'), remove(name(0), 'z'), range('a', name(300), { countOnly: true })],
     [compare('version', '=', 'a', 1, 'l')],

@@ -1,6 +1,6 @@
 /**
- * A KvEngine that is nothing but a sorted array: the plainest thing that can be right. For tests of the state machine and as the model that others
- * compare the real engine with.
+ * A minimal KvEngine backed by a sorted array. It serves state machine tests and is the reference model for
+ * the real engine.
  */
 
 import {
@@ -93,7 +93,7 @@ export class PlainEngine implements KvEngine {
     return this.compactRevision;
   }
 
-  /** Drops at once whatever compaction allows to drop. */
+  /** Immediately drops all versions that the compaction makes obsolete. */
   compact(revision: number): void {
     this.compactRevision = revision;
     for (let at = this.chains.length - 1; at >= 0; at--) {
@@ -107,7 +107,7 @@ export class PlainEngine implements KvEngine {
     }
   }
 
-  /** All versions of a range in record order, in pages. */
+  /** Returns one page of all versions in a range, in record order. */
   versions(request: VersionsRequest): ScanPage {
     const records: StoredRecord[] = [];
     const after = request.after;
@@ -127,7 +127,7 @@ export class PlainEngine implements KvEngine {
     return { records, more: false };
   }
 
-  /** Every version of every key, in record order: the whole content, for comparisons. */
+  /** Returns every version of every key in record order, for comparing engines. */
   dump(): StoredRecord[] {
     return this.chains.flatMap((chain) => chain.versions);
   }

@@ -1,4 +1,7 @@
-/** Quotas: their numbers are exact whatever writes, they refuse what grows past them and nothing else, and they are part of the state. */
+/**
+ * Tests quotas. Usage counts stay exact for every kind of write, only growth beyond a quota is rejected, and
+ * quotas persist in the state.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Command, Operation } from '../../src/kv/model/command.ts';
@@ -36,7 +39,7 @@ function usage(store: Store, prefix: string, revision = store.machine.revision):
   }
   return [total, keys];
 }
-/** As the leader does it. */
+/** Completes the pending usage count of each quota, as the leader would. */
 function countAll(store: Store): void {
   for (const { prefix, countingFrom: revision } of store.machine.quotas.list) {
     if (revision === 0) continue;
@@ -230,7 +233,10 @@ const commands: fc.Arbitrary<Command> = fc.oneof(
 function expireOf(list: string[]): Command {
   return { type: 'expire', keys: list.map(key) };
 }
-/** count: the leader has counted. compact: so many revisions stay. again: the state goes through its bytes into another machine. */
+/**
+ * 'count' completes the leader's usage count. 'again' serializes the state and restores it into another state
+ * machine. `keep` compacts all but that many revisions.
+ */
 type Step = Command | 'count' | 'again' | { readonly keep: number };
 const steps: fc.Arbitrary<Step[]> = fc.array(
   fc.oneof(
@@ -241,7 +247,7 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
   { minLength: 5, maxLength: 60, size: 'max' },
 );
 
-/** The store without quotas, for what a command would do. */
+/** Returns a copy of the store without quotas, to predict a command's effect. */
 function unlimited(store: Store): Store {
   const copy = new Store();
   for (const chain of store.engine.chains)
@@ -252,7 +258,7 @@ function unlimited(store: Store): Store {
   return copy;
 }
 
-/** What the command must be answered with. */
+/** Returns the result code that the command must produce. */
 function expected(store: Store, command: Command): string {
   const free = unlimited(store);
   const answer = code(free.run(command));

@@ -1,4 +1,7 @@
-/** Random commands on a few keys, which often meet: all kinds that clients send, and those by which keys go. */
+/**
+ * Generates random commands on a few keys, so that they often conflict. Covers all client command types and
+ * the commands that expire keys.
+ */
 import * as fc from 'fast-check';
 import type { Command, Operation, TxnOp } from '../../src/kv/model/command.ts';
 import { compare, key, nested, put, range, remove, touch, txn, write } from './commands.ts';

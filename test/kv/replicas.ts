@@ -1,4 +1,7 @@
-/** State machines on engines that are treated as a node treats them: reads are loaded ahead of an entry, and what is full is flushed into a tree. */
+/**
+ * State machines whose engines are driven as in a real node: reads are prefetched before each entry, and full
+ * memtables are flushed to a tree.
+ */
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
@@ -30,7 +33,7 @@ export function tablesTree(): Promise<TablesTree> {
   return TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });
 }
 
-/** What all commands of an entry read. */
+/** Merges the reads of all commands in an entry into one load request. */
 function joined(
   machine: StateMachine,
   commands: readonly Command[],
@@ -48,14 +51,14 @@ function joined(
   };
 }
 
-/** A state machine on an engine that is treated as a node treats it. */
+/** A state machine whose engine is driven as in a real node. */
 export class Replica {
   readonly engine: StorageEngine | PlainEngine;
   readonly machine: StateMachine;
   index = 0;
   private readonly limits: StateMachineLimits;
 
-  /** `limits`: those that the log's entries name. */
+  /** @param limits the limits recorded in each log entry */
   constructor(engine: StorageEngine | PlainEngine, limits: StateMachineLimits = LIMITS) {
     this.engine = engine;
     this.limits = limits;
@@ -81,7 +84,7 @@ export class Replica {
   }
 }
 
-/** No limit for what the tests of memory ask. */
+/** Limits high enough for the memory tests. */
 export const BIG = {
   ...LIMITS,
   maxValueBytes: MIB,
@@ -90,5 +93,5 @@ export const BIG = {
   maxTxnOperations: 1_000,
 };
 
-/** The name of a key. */
+/** Returns the name of the nth key. */
 export const name = (n: number): string => `k${String(n).padStart(5, '0')}`;

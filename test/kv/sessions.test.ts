@@ -1,4 +1,4 @@
-/** A write happens once: sessions, retries, windows and what is forgotten (Raft thesis 6.3). */
+/** Tests exactly-once writes: sessions, retries, sequence windows and eviction (Raft thesis 6.3). */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { CommandResult, WriteId } from '../../src/kv/model/command.ts';
@@ -8,7 +8,10 @@ import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { compare, nested, put, range, remove, Store, touch, txn, write } from './commands.ts';
 
-/** Results from before and after the first write, empty branches, more than one level, and what follows after them. */
+/**
+ * Covers results before and after the first write, empty branches, multiple nesting levels, and operations
+ * after a nested transaction.
+ */
 const NESTED = [
   remove('none'),
   nested([], [], [put('no', '')]),

@@ -1,4 +1,4 @@
-/** The state machine's answers, case by case: etcd v3's data model, time to live, compaction. */
+/** Example-based tests of the state machine: the etcd v3 data model, TTLs and compaction. */
 
 import * as assert from 'uvu/assert';
 import { allExpiryRows, dueKeysRange, expiryRowKey, parseExpiryRow } from '../../src/kv/expiry.ts';
@@ -63,7 +63,7 @@ test('a command that meets a block which cannot be read leaves the revision and 
     store.engine.latest = latest;
   }
   assert.equal(told, []);
-  // Watchers that were sent to the history read it from revision 3 on, so that is what the next change must have.
+  // The next change must get revision 3, because watchers that fell back to the history read from there.
   assert.is(store.run(write(put('a', '3'))).revision, 3);
   assert.equal(told, [3]);
 });

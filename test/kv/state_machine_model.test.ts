@@ -1,6 +1,7 @@
 /**
- * The state machine against a plain model that keeps the whole store of every revision as a list: random histories must give the same answers, the same
- * store, and an index of expiries that names exactly the keys that expire.
+ * Compares the state machine with a simple model that stores a full copy of the data for each revision.
+ * Random histories must produce the same results and data. The expiry index must list exactly the keys that
+ * expire.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -33,7 +34,7 @@ interface Item {
   readonly lease: bigint;
   readonly expiresAtMs: number;
 }
-/** A command on its way through its operations. */
+/** Intermediate state of a command while its operations run. */
 interface Progress {
   items: Item[];
   wrote: boolean;
@@ -51,7 +52,7 @@ class Model {
     return this.history.get(this.revision)!;
   }
 
-  /** [revision, answers]; answers are strings that mean the same as what `answer` makes of a result. */
+  /** Applies a command and returns its revision and results as text, in the format of `answer`. */
   apply(command: Command, timeMs: number): string {
     this.timeMs = Math.max(this.timeMs, timeMs);
     if (command.type === 'compact') {
@@ -91,7 +92,7 @@ class Model {
     return `${answer} now ${this.revision}`;
   }
 
-  /** All operations that will run; `chosen` gets the branches in the order of their transactions. */
+  /** Returns all operations that will run. Appends each transaction's branch choice to `chosen`, in order. */
   private path(txn: TxnBody, chosen: boolean[]): Operation[] {
     const succeeded = txn.compares.every((one) => this.holds(one));
     chosen.push(succeeded);
@@ -102,7 +103,7 @@ class Model {
 
   private refusal(operations: readonly Operation[], byItself = false): string | undefined {
     for (const operation of operations) {
-      // A put by itself is told of its lease first.
+      // A put outside a transaction reports a missing lease before a missing key.
       if (byItself && operation.type === 'put' && operation.lease === 6n) return 'failed LEASE_NOT_FOUND';
       if (operation.type === 'put' && (operation.ignoreValue || operation.ignoreLease)) {
         if (!this.items.some((item) => item.name === keyName(operation.key))) return 'failed KEY_NOT_FOUND';
@@ -184,7 +185,10 @@ function itemHolds(one: Compare, item: Item | undefined): boolean {
   return one.result === '<' ? left < right : left > right;
 }
 
-/** As etcd does it: a limit before the sort where no order is named and no filter given, else filter, sort, limit. */
+/**
+ * Evaluates a range as etcd does. Without a sort order or filter, the limit applies before sorting. Otherwise
+ * the order is filter, sort, limit.
+ */
 function selected(operation: RangeOp, all: readonly Item[]): string {
   const {
     limit,
@@ -224,7 +228,10 @@ function within(startKey: Uint8Array, endKey: Uint8Array | undefined, name: stri
   const start = keyName(startKey);
   return endKey === undefined ? name === start : start <= name && name < keyName(endKey);
 }
-/** Tries every name that there is, on every pair that can run together. */
+/**
+ * Detects write conflicts by brute force: checks every key against every pair of operations that can run
+ * together.
+ */
 function overlapping(operations: readonly Operation[]): boolean {
   if (operations.some((one) => one.type === 'txn' && (overlapping(one.success) || overlapping(one.failure))))
     return true;
@@ -235,7 +242,7 @@ function overlapping(operations: readonly Operation[]): boolean {
     );
   });
 }
-/** How an operation may write a key. */
+/** Returns the kinds of write that an operation may perform on a key. */
 function kindsOfWrite(operation: Operation, name: string): Set<'put' | 'delete'> {
   if (operation.type === 'txn') {
     const all = [...operation.success, ...operation.failure];
@@ -276,7 +283,7 @@ function part(result: CommandResult): string {
   return `${result.succeeded} ${parts.join('; ')}`;
 }
 
-/** Single letters and their successors, so that a range's ends are names like any other; every interval overlap shows on one of them. */
+/** Keys and range ends are single letters, so any overlap of two ranges includes one of those keys. */
 const step = fc.record({ command: anyCommand, waitMs: fc.constantFrom(0, 0, 3, 30, -5) });
 
 /** A store with leases 7 and 8. */
@@ -285,7 +292,7 @@ function withLeases(): Store {
   for (const lease of [7n, 8n]) store.run({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e9 });
   return store;
 }
-/** No limit in the way. */
+/** Limits high enough that no command reaches them. */
 const ROOM = { maxDeleteRangeKeys: 10_000, maxTxnOperations: 10_000, maxTxnDepth: 8, maxCommandBytes: 1e6 };
 
 test('random histories agree with the model, in answers, content and index of expiries', () => {

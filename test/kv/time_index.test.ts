@@ -1,4 +1,7 @@
-/** Which revision the store was at when: against the plain list of all times, through compaction, captures and thinning. */
+/**
+ * Compares the time-to-revision index with a full list of write times, across compaction, state captures and
+ * downsampling.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { MAX_TIME_ROWS, TimeIndex } from '../../src/kv/time_index.ts';

@@ -1,4 +1,4 @@
-/** Transactions within transactions, comparisons and ranges in them, and what bounds them. */
+/** Tests nested transactions, their comparisons and ranges, and their limits. */
 
 import * as assert from 'uvu/assert';
 import type { CommandResult, Operation } from '../../src/kv/model/command.ts';
@@ -24,7 +24,7 @@ import {
   write,
 } from './commands.ts';
 
-/** What a result says, in short: [put 3], (then ...) */
+/** Formats a result compactly, for example `(then put@3)`. */
 function told(result: CommandResult): string {
   switch (result.type) {
     case 'txn':
@@ -196,7 +196,8 @@ test('a put may leave value or lease as they are; a missing key refuses the whol
   const both = txn([range('b', undefined, { revision: 99 }), put('a', '', { ignoreLease: true })]);
   assert.is(code(store.run(both)), 'KEY_NOT_FOUND', 'puts are looked at before ranges, as in etcd');
   assert.is(code(store.run(txn([nested([put('b', '', { lease: 9n })])]))), 'LEASE_NOT_FOUND');
-  // Where both are missing etcd tells of the lease by itself, of the key within a transaction.
+  // If both key and lease are missing, etcd reports the lease for a standalone put and the key inside a
+  // transaction.
   const twice = put('none', '', { ignoreValue: true, lease: 9n });
   assert.is(code(store.run(write(twice))), 'LEASE_NOT_FOUND');
   assert.is(code(store.run(txn([twice]))), 'KEY_NOT_FOUND');

@@ -1,4 +1,4 @@
-/** The watch hub, case by case. Random interleavings are in watch_property.test.ts. */
+/** Example-based tests of the watch hub. Random interleavings are in watch_property.test.ts. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -25,7 +25,7 @@ function event(name: string, revision: number, value = '', previous?: string): K
   return { type: 'put', record, previous: old };
 }
 
-/** Notes what it gets; says "full" while `full` is set. */
+/** Records delivered events. Signals backpressure while `full` is set. */
 class Sink implements WatcherSink {
   readonly got: string[] = [];
   ended: KvError | undefined;
@@ -382,7 +382,7 @@ test('the index finds exactly the watchers of a key, with many coming and going'
 test('with 10,000 watchers of other keys a put costs about what it costs with none', () => {
   const index = new WatcherIndex<WatchedRange>();
   let compared = 0;
-  // Counts how often a start is looked at, instead of measuring time.
+  // Count accesses to start keys instead of measuring time.
   const counting = (start: Uint8Array): Uint8Array =>
     new Proxy(start, {
       get(target, property) {

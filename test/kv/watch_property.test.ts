@@ -1,6 +1,8 @@
 /**
- * Watches against a real state machine: random writes, compactions, slow sinks and catch-ups from stored history. Whatever the interleaving, a watcher gets exactly the
- * events of its range from its first revision on, whole revisions in order, or ends with COMPACTED (known failure 25).
+ * Property test of watches on a real state machine, with random writes, compactions, slow sinks and catch-ups
+ * from history. In every interleaving, a watcher either receives exactly the events in its range from its
+ * start revision, as whole revisions in order, or ends with COMPACTED. This guards against lost, duplicated
+ * and reordered events.
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -44,7 +46,7 @@ class World {
   constructor() {
     this.hub = new WatchHub({ store: this.store.machine, maxTotalQueueBytes: 1_500 });
     this.store.machine.writer.eventsWithPrevious = true;
-    // The truth is kept by a machine of its own, which builds events for every key.
+    // A separate state machine builds events for every key and serves as the reference.
     this.mirror.machine.writer.eventsWithPrevious = true;
     this.mirror.machine.writer.onEvents = (_, events) => this.truth.push(...events);
     this.store.machine.writer.watches = (name) => this.hub.watches(name);
@@ -110,7 +112,7 @@ class World {
     this.watchers.push(watcher);
   }
 
-  /** One round of the history reader: reads in small pages, as of `upTo`. */
+  /** Runs one round of the history reader: reads events in small pages, up to revision `upTo`. */
   read(
     lagging: LaggingWatcher,
     maxBytes: number,
@@ -133,7 +135,7 @@ class World {
     return { upTo: completeUpTo, events };
   }
 
-  /** What a watcher must have seen by now, if it has seen everything. */
+  /** Returns the events that a fully caught-up watcher must have received. */
   expected(watcher: Watcher): string[] {
     return this.truth
       .filter(
@@ -153,7 +155,7 @@ class World {
     assert.ok(this.hub.totalQueuedBytes <= 1_500);
   }
 
-  /** Gives everybody room and reads history until all are done. */
+  /** Lifts backpressure on all watchers and reads history until they have caught up. */
   settle(): void {
     for (const watcher of this.watchers) watcher.room = Number.POSITIVE_INFINITY;
     for (const { id } of this.watchers) this.hub.resume(id);
@@ -222,7 +224,7 @@ test('every watcher sees exactly what happened in its range, or ends with COMPAC
     fc.property(fc.array(action, { minLength: 20, maxLength: 90 }), (actions) => {
       const world = new World();
       const { store, hub } = world;
-      // History that was read and has not been handed over yet: other things happen in between.
+      // History that was read but not yet delivered. Other actions can run in between.
       const inFlight: { id: number; upTo: number; events: readonly KvEvent[] }[] = [];
       for (const one of actions) {
         const watcher = 'which' in one ? world.watchers[one.which] : undefined;

@@ -1,4 +1,7 @@
-/** The alerts against invented numbers, by `promtool test rules`: none fires for a cluster that is well, and for each trouble the one that is about it. */
+/**
+ * Tests the alert rules on synthetic series with `promtool test rules`. A healthy cluster fires no alert, and
+ * each fault fires the matching one.
+ */
 // needs: promtool
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
@@ -15,13 +18,16 @@ const NODES = ['a', 'b', 'c'] as const;
 const GB = 1e9;
 const DAY = 86_400;
 
-/** Values of series by name and labels, one a minute, in promtool's words: `1x60` is 1 all the time, `0+5x60` grows by 5 a minute. */
+/**
+ * Samples by series name and labels, one per minute, in promtool notation: `1x60` stays at 1, and `0+5x60`
+ * grows by 5 per minute.
+ */
 type Values = Readonly<Record<string, string>>;
 
 const steady = (value: number): string => `${value}x${MINUTES}`;
 const growing = (by: number): string => `0+${by}x${MINUTES}`;
 
-/** Of each node, while all is well. */
+/** The metrics of a healthy node. */
 const WELL: Values = {
   up: steady(1),
   kvorum_up: steady(1),
@@ -50,7 +56,7 @@ const WELL: Values = {
 
 interface Trouble {
   readonly alert: string;
-  /** On the first of these nodes, or on all. */
+  /** Whether the values apply to the first node or to all nodes. */
   readonly on: 'one node' | 'all nodes';
   readonly values: Values;
 }
@@ -89,13 +95,13 @@ const TROUBLES: readonly Trouble[] = [
   {
     alert: 'KvorumWritesThrottled',
     on: 'one node',
-    // Now and then there is no limit.
+    // The write limit is intermittently absent.
     values: { kvorum_storage_write_limit_bytes_per_second: '5e6 5e6 5e6 _ '.repeat(MINUTES / 4) },
   },
   { alert: 'KvorumTablesDamaged', on: 'one node', values: { kvorum_storage_damaged_tables: steady(1) } },
   { alert: 'KvorumDiskNearlyFull', on: 'one node', values: { kvorum_disk_free_bytes: steady(GB) } },
   {
-    // By the files of others.
+    // Files of other programs fill the disk.
     alert: 'KvorumDiskNearlyFull',
     on: 'one node',
     values: { kvorum_disk_free_bytes: steady(0.1 * GB), kvorum_data_bytes: steady(0.1 * GB) },
@@ -112,7 +118,7 @@ const TROUBLES: readonly Trouble[] = [
     values: { kvorum_backup_failing: steady(1), kvorum_backup_lag_seconds: `400+60x${MINUTES}` },
   },
   {
-    // It has never archived anything.
+    // The archiver has never archived anything.
     alert: 'KvorumBackupFailing',
     on: 'one node',
     values: { kvorum_backup_failing: steady(1), kvorum_backup_lag_seconds: 'NaN '.repeat(MINUTES) },
@@ -121,7 +127,7 @@ const TROUBLES: readonly Trouble[] = [
   { alert: 'KvorumAuditLogFailing', on: 'one node', values: { kvorum_audit_failing: steady(1) } },
 ];
 
-/** What happens to clusters that are well. */
+/** Normal events in a healthy cluster, which must fire no alert. */
 const HARMLESS: readonly Omit<Trouble, 'alert'>[] = [
   { on: 'all nodes', values: {} },
   // Elections after a restart or two.
@@ -129,13 +135,13 @@ const HARMLESS: readonly Omit<Trouble, 'alert'>[] = [
   { on: 'all nodes', values: { kvorum_uptime_seconds: `0+60x20 0+60x20 0+60x${MINUTES}` } },
   // Some writes fail while there is no leader.
   { on: 'all nodes', values: { kvorum_raft_proposals_failed_total: `0x30 200x${MINUTES}` } },
-  // A bulk load that ends.
+  // A short bulk load.
   { on: 'all nodes', values: { kvorum_storage_write_limit_bytes_per_second: '5e6x5' } },
-  // An archiver that stands by.
+  // A standby archiver.
   { on: 'one node', values: { kvorum_backup_active: steady(0) } },
 ];
 
-/** The series of a cluster, which is a job of its own. */
+/** Builds the series of one cluster. Each cluster is a separate Prometheus job. */
 function seriesOf(job: string, { on, values }: Omit<Trouble, 'alert'>): object[] {
   return NODES.flatMap((instance, at) => {
     const own = at === 0 || on === 'all nodes' ? { ...WELL, ...values } : WELL;

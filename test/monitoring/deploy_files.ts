@@ -1,4 +1,4 @@
-/** Where the files for Prometheus and Grafana are. */
+/** Locations of the Prometheus and Grafana deployment files. */
 import { fileURLToPath } from 'node:url';
 
 const folder = (name: string): string => fileURLToPath(new URL(`../../../deploy/${name}/`, import.meta.url));

@@ -1,5 +1,5 @@
 /**
- * Draws docs/overview.svg: the overview dashboard of three nodes that were busy for some minutes.
+ * Renders docs/overview.svg: the overview dashboard of three nodes after several minutes of load.
  *
  *     node build/test/monitoring/draw_overview.js [MINUTES]
  */

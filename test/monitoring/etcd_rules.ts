@@ -1,6 +1,6 @@
 /**
- * What users of etcd watch their clusters with: alert rules and queries of dashboards on etcd's names, by the documented meaning of its metrics. The windows are short, so that a
- * test need not wait.
+ * Typical etcd alert rules and dashboard queries, based on the documented names and meanings of etcd's
+ * metrics. The windows are short to keep tests fast.
  */
 import { stringify } from 'yaml';
 
@@ -9,7 +9,7 @@ const WINDOW = '10s';
 const FAILURES =
   'Unknown|ResourceExhausted|FailedPrecondition|Internal|Unavailable|DataLoss|DeadlineExceeded';
 
-/** The share of a histogram's values that stays below. */
+/** Builds a query for the 99th percentile of a histogram. */
 const p99 = (histogram: string): string =>
   `histogram_quantile(0.99, sum by (job, instance, le) (rate(${histogram}_bucket{${JOB}}[${WINDOW}])))`;
 
@@ -37,14 +37,14 @@ export const ETCD_RULES: string = stringify({
   ],
 });
 
-/** Streams of a kind that are open: those that began less those that ended. */
+/** Builds a query for a service's open streams: started minus finished. */
 const openStreams = (service: string): string =>
   `sum(grpc_server_started_total{${JOB}, grpc_service="etcdserverpb.${service}", grpc_type="bidi_stream"})
     - sum(grpc_server_handled_total{${JOB}, grpc_service="etcdserverpb.${service}", grpc_type="bidi_stream"})`;
 
 export const ETCD_OPEN_WATCHES = openStreams('Watch');
 
-/** What dashboards for etcd draw. */
+/** Queries that etcd dashboards use. */
 export const ETCD_QUERIES: readonly string[] = [
   `sum(etcd_server_has_leader{${JOB}})`,
   `max(etcd_server_leader_changes_seen_total{${JOB}})`,

@@ -1,4 +1,7 @@
-/** The example configuration for Prometheus, with the addresses and files of a test in place of its own, and with intervals that a test can wait for. */
+/**
+ * Adapts the example Prometheus configuration to a test: substitutes addresses and files, and shortens the
+ * intervals.
+ */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse, stringify } from 'yaml';
@@ -20,11 +23,11 @@ export interface Scraped {
   readonly caFile: string;
   readonly certFile: string;
   readonly keyFile: string;
-  /** Files with more rules. */
+  /** Additional rule files. */
   readonly rules?: readonly string[];
 }
 
-/** Gives the path of the file that it has written into `directory`. */
+/** Writes the configuration file into `directory` and returns its path. */
 export function writeExampleConfig(directory: string, scraped: Scraped): string {
   const { endpoints, caFile, certFile, keyFile, rules = [] } = scraped;
   const config = parse(readFileSync(join(PROMETHEUS_FOLDER, 'prometheus.yaml'), 'utf8')) as PrometheusConfig;

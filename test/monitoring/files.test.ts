@@ -1,4 +1,7 @@
-/** The files for Grafana and Prometheus: made by the generator as it is now, importable anywhere, about metrics that there are, and with a section in the docs for each alert. */
+/**
+ * Checks that the Grafana and Prometheus files match the generator's output, are portable, and use only
+ * existing metrics. Each alert must have a section in the docs.
+ */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -29,7 +32,7 @@ interface Rule {
   readonly annotations: Readonly<Record<string, string>>;
 }
 
-/** What `kvorum backup start` serves. */
+/** The metrics that `kvorum backup start` exposes. */
 const ARCHIVER_METRICS = backupMetrics(
   {
     state: 'archiving',

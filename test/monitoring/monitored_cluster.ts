@@ -1,4 +1,7 @@
-/** Three nodes with TLS, clients that keep them busy, and a Prometheus with the configuration that the project gives as an example. */
+/**
+ * Runs three nodes with TLS, clients that generate load, and Prometheus with the project's example
+ * configuration.
+ */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -15,7 +18,7 @@ import { Prometheus } from './prometheus.ts';
 
 const IDS = [1, 2, 3] as const;
 const HOST = '127.0.0.1';
-/** Short, so that tests wait for seconds only. */
+/** A short interval limits waits in tests to a few seconds. */
 const INTERVAL = '500ms';
 const VALUE_BYTES = 2_000;
 const KEYS = 5_000;
@@ -36,7 +39,7 @@ export class MonitoredCluster {
   readonly #ports: readonly number[];
   readonly #authority = makeAuthority({ name: 'monitored', nowMs: Date.now() });
   readonly #caFile = join(this.directory, 'ca.pem');
-  /** By the name that Prometheus has for them. */
+  /** Nodes by Prometheus instance label. */
   readonly #nodes = new Map<string, ServedNode>();
   #stopLoad: (() => Promise<void>) | undefined;
 
@@ -52,7 +55,10 @@ export class MonitoredCluster {
     return cluster;
   }
 
-  /** Scrapes the nodes as the example says, but for the addresses, the files and the interval. `rules`: the text of more rules. */
+  /**
+   * Starts Prometheus with the example configuration, overriding its addresses, files and interval.
+   * @param rules additional rules as YAML text
+   */
   startPrometheus(program: string, rules: string): Promise<Prometheus> {
     const config = parse(
       readFileSync(join(PROMETHEUS_FOLDER, 'prometheus.yaml'), 'utf8'),
@@ -73,7 +79,7 @@ export class MonitoredCluster {
     return Prometheus.start(program, configFile);
   }
 
-  /** Clients of Kvorum and of etcd that write, read, watch, and meet errors, until `stopLoad`. */
+  /** Starts Kvorum and etcd clients that write, read, watch and trigger errors until `stopLoad` is called. */
   async startLoad(): Promise<void> {
     const files = this.#issue('load', 'client');
     const store = await eventually('a store', () =>
@@ -110,7 +116,7 @@ export class MonitoredCluster {
     await stop?.();
   }
 
-  /** Ends a node at once, as a crash does. */
+  /** Kills a node with SIGKILL to simulate a crash. */
   async kill(instance: string): Promise<void> {
     const node = this.#nodes.get(instance)!;
     this.#nodes.delete(instance);
@@ -133,7 +139,7 @@ export class MonitoredCluster {
       data,
       clientPort: this.#ports[id - 1]!,
       peerPort: peerPort(id),
-      // Small, so that there are flushes and compactions soon.
+      // Small sizes trigger flushes and compactions early.
       config: { tls, storage: { memtableSizeBytes: 1024 * 1024, tableSizeBytes: 1024 * 1024 } },
       args: ['--id', String(id), '--cluster', founders],
     });
@@ -153,7 +159,7 @@ export class MonitoredCluster {
   }
 }
 
-/** Batches with a pause, so that the machine has time for others. */
+/** Sends batches of requests, pausing between them to leave CPU time for other processes. */
 async function kvorumRounds(
   store: Store<Uint8Array | string, Uint8Array, string>,
   signal: AbortSignal,
@@ -163,10 +169,10 @@ async function kvorumRounds(
     const keys = Array.from({ length: 50 }, (_, i) => `load/${(round * 7919 + i * 104_729) % KEYS}`);
     await Promise.all([
       ...keys.map((key) => store.put(key, randomText())),
-      // More reads than writes, as is usual.
+      // Typical workloads have more reads than writes.
       ...[...keys, ...keys].map((key) => store.get(key)),
       store.count({ prefix: 'load/1' }),
-      // More than the quota allows.
+      // This put exceeds the quota.
       store.put(`${FULL_PREFIX}second`, 'v').catch((error: unknown) => expectCode(error, 'QUOTA_EXCEEDED')),
     ]);
     await pause(signal);
@@ -199,12 +205,12 @@ function expectCode(error: unknown, code: string): void {
   if (!(error instanceof Error && 'code' in error && error.code === code)) throw error;
 }
 
-/** It does not compress well, as real values. */
+/** Returns text that compresses poorly, like real values. */
 function randomText(): string {
   return Array.from({ length: VALUE_BYTES / 10 }, () => Math.random().toString(36).slice(2, 12)).join('');
 }
 
 async function pause(signal: AbortSignal): Promise<void> {
-  // Rejected when the load is to end.
+  // The sleep rejects when the load is stopped.
   await sleep(50, undefined, { signal }).catch(() => undefined);
 }

@@ -1,4 +1,7 @@
-/** The picture of a dashboard shows what the dashboard asks, is well-formed whatever labels hold, and has numbers that people can read. */
+/**
+ * Tests the rendered dashboard SVG: it shows the dashboard's queries, is well-formed for any label text, and
+ * formats numbers readably.
+ */
 import * as assert from 'uvu/assert';
 import {
   type DashboardFile,
@@ -50,7 +53,7 @@ test('variables and labels are filled in', () => {
   assert.is(formatLegend('{{ instance }} to {{peer}}{{gone}}', { instance: 'a', peer: '2' }), 'a to 2');
 });
 
-/** Answers every question with the same lines, and keeps the questions. */
+/** Returns the same series for every query and records the queries. */
 class FakePrometheus {
   readonly asked: string[] = [];
   readonly #values: readonly (readonly number[])[];
@@ -84,7 +87,7 @@ test('every query of the dashboard is asked, and drawn as a number or as lines',
     .filter(({ type }) => type === 'timeseries')
     .flatMap((panel) => panel.targets!);
   assert.is(svg.match(/class="curve"/g)?.length, 2 * curves.length);
-  // A value that is no number interrupts the line.
+  // A non-numeric value leaves a gap in the line.
   assert.match(svg, /d="M[\d. ]+M[\d. ]+"/);
 });
 

@@ -1,4 +1,4 @@
-/** A Prometheus of its own for a test: started with a configuration, asked by its HTTP interface, and ended with the test. */
+/** Runs a dedicated Prometheus process for the duration of a test and queries it over HTTP. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { PrometheusClient, type Sample } from '../../deploy/grafana/picture/prometheus_client.ts';
@@ -45,7 +45,7 @@ export class Prometheus {
     return new Prometheus(address, child);
   }
 
-  /** The values of an expression now, those without a number left out. */
+  /** Runs an instant query and drops non-finite samples. */
   async query(expr: string): Promise<Sample[]> {
     return (await this.client.query(expr)).filter(({ value }) => Number.isFinite(value));
   }

@@ -1,6 +1,6 @@
 /**
- * Dashboards and alerts against real nodes: every query gives data, no alert is raised while all is well, and those are raised that should be when nodes die. The same for what
- * users of etcd have.
+ * Tests dashboards and alerts against real nodes. Every query returns data, a healthy cluster raises no
+ * alert, and killing nodes raises the expected ones. Also covers typical etcd dashboards and alerts.
  */
 // needs: prometheus
 // waits: for scrapes and for the windows of rules
@@ -15,20 +15,23 @@ import { ETCD_OPEN_WATCHES, ETCD_QUERIES, ETCD_RULES } from './etcd_rules.ts';
 import { MonitoredCluster } from './monitored_cluster.ts';
 import type { Prometheus, RuleState } from './prometheus.ts';
 
-/** Panels that are empty while all is well. */
+/** Metrics whose panels are empty in a healthy cluster. */
 const EMPTY_WHILE_WELL: readonly string[] = ['kvorum_storage_write_limit_bytes_per_second'];
-/** A machine that is busy with other tests has a slow disk now and then. alert_rules.slow.test.ts tests ours. */
+/**
+ * These alerts are ignored, because concurrent tests can slow the disk. alert_rules.slow.test.ts covers the
+ * Kvorum one.
+ */
 const ABOUT_SLOW_DISKS: readonly string[] = ['EtcdCommitsSlowly', 'EtcdSyncsSlowly', 'KvorumFsyncSlow'];
 const DATA_LIMIT_MS = 90_000;
 const ALERT_LIMIT_MS = 60_000;
-/** With 25 ms and an answer between two of them: longer than Prometheus takes to look at its rules again. */
+/** At 25 ms plus one request per poll, this many polls outlast Prometheus's rule evaluation interval. */
 const STEADY_LOOKS = 40;
 
 const binaries = requireBinaries(['prometheus']);
 let cluster: MonitoredCluster;
 let prometheus: Prometheus;
 
-/** The alerts whose condition holds, whether or not it has for long enough. */
+/** Returns the names of pending and firing alerts. */
 async function raised(): Promise<string[]> {
   const rules = await prometheus.rules();
   const broken = rules.filter(({ health }) => health !== 'ok');
@@ -44,7 +47,7 @@ async function raised(): Promise<string[]> {
     .sort();
 }
 
-/** Waits until these alerts are raised, and no others, at several looks in a row. */
+/** Waits until exactly these alerts are active for several consecutive polls. */
 async function whenRaised(expected: readonly string[]): Promise<void> {
   let [last, looks] = [[] as string[], 0];
   const look = async (): Promise<true | undefined> => {
@@ -56,7 +59,7 @@ async function whenRaised(expected: readonly string[]): Promise<void> {
   assert.equal(last, expected);
 }
 
-/** Waits until all queries give data; says which do not. */
+/** Waits until all queries return data. On timeout, fails and lists the empty ones. */
 async function allGiveData(queries: readonly string[]): Promise<void> {
   let missing = queries;
   const ask = async (): Promise<true | undefined> => {
@@ -86,7 +89,7 @@ if (binaries !== undefined) {
     );
     const mayBeEmpty = (query: string): boolean => EMPTY_WHILE_WELL.some((metric) => query.includes(metric));
     await allGiveData(queries.filter((query) => !mayBeEmpty(query)));
-    // They are valid all the same.
+    // Queries that may be empty must still be valid.
     await Promise.all(queries.filter(mayBeEmpty).map((query) => prometheus.query(query)));
   });
 

@@ -1,8 +1,8 @@
 /**
- * A process of main.ts: it is sent planted bugs one by one, runs the simulator on a build with each until a run fails, and sends back what was found. The same run must pass
- * without the bug.
+ * Child process of main.ts. For each planted bug it receives, it runs the simulator on the mutated build
+ * until a run fails, then reports the result. The same run must pass without the bug.
  *
- * A process of its own, because a mistake may also hang, crash or fill the memory.
+ * It is a separate process because a bug may also hang, crash or exhaust memory.
  */
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
@@ -11,13 +11,13 @@ import { Modules, uproot } from './plant.ts';
 import { PLANTED_BUGS } from './planted.ts';
 
 export interface Hunt {
-  /** Of a planted bug. */
+  /** Name of the planted bug. */
   readonly name: string;
   readonly seed: number;
-  /** So many at most, from `seed` on. */
+  /** Maximum number of seeds to try, starting at `seed`. */
   readonly seeds: number;
   readonly ops: number;
-  /** Leaves the copy of the build where it is. */
+  /** Keeps the mutated copy of the build afterwards. */
   readonly keep: boolean;
 }
 
@@ -25,11 +25,11 @@ export interface Found {
   readonly seed: number;
   readonly invariant: string;
   readonly message: string;
-  /** What the same run came to without the bug, when that was not well either. */
+  /** The failure of the same run without the bug, or undefined if that run passed. */
   readonly without: string | undefined;
 }
 
-/** `found`: undefined when no run failed. */
+/** `found` is undefined if no run failed. */
 export interface Answer {
   readonly found: Found | undefined;
 }

@@ -1,8 +1,10 @@
 /**
- * `npm run mutants`: plants each known mistake into a copy of the build, and has the simulator find it. A simulator that can't find planted bugs proves nothing.
+ * `npm run mutants` plants each known bug in a copy of the build and checks that the simulator detects it. A
+ * simulator that misses planted bugs proves nothing.
  *
- * Each hunt begins with the seed that is known to find the bug; --search begins with seed 1 and tells which seed is the first, for the table. The run that finds a bug must pass
- * without it, and end by a violation that is the bug's. The last line is `N passed, N failed`; exit code 1 when a bug was not found.
+ * Each search starts at the seed known to expose the bug. --search starts at seed 1 and prints the first such
+ * seed, for the table in planted.ts. The run must fail with a violation expected for that bug, and must pass
+ * without the bug. The last line is `N passed, N failed`. The exit code is 1 if a bug was missed.
  */
 import { type ChildProcess, fork } from 'node:child_process';
 import { rm } from 'node:fs/promises';
@@ -26,16 +28,16 @@ const USAGE = `usage: npm run mutants -- [OPTIONS]
 
 Example: npm run mutants -- --only lease`;
 
-/** Of one bug. */
+/** Time limit per bug. */
 const LIMIT_MS = 5 * 60_000;
-/** As in run_many.ts: young objects are many and die at once. */
+/** Tunes the heap for many short-lived objects, as in run_many.ts. */
 const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256'];
 
-/** One bug after the other in a process, which is replaced when a bug takes it along. */
+/** Tests bugs sequentially in a child process, and replaces the process if a bug kills it. */
 class Hunter {
   #child: ChildProcess | undefined;
 
-  /** @throws Error when the process ends, or takes too long */
+  /** @throws Error if the child process exits or times out */
   hunt(task: Hunt): Promise<Answer> {
     const child = this.#child ?? fork(join(here, 'hunt.js'), { execArgv: NODE_FLAGS });
     this.#child = child;
@@ -96,7 +98,9 @@ function options() {
   };
 }
 
-/** What came of a hunt, in words; `ok`: as it should be. */
+/**
+ * Runs the search for one bug and describes the outcome. `ok` is true if the bug was detected as expected.
+ */
 async function judge(hunter: Hunter, bug: PlantedBug, task: Hunt): Promise<{ ok: boolean; text: string }> {
   let answer: Answer;
   try {

@@ -1,9 +1,12 @@
 /**
- * Builds with one mistake in them: the file with the mistake and all that imports it are copied, and import everything else from the build itself. So many of them fit into one
- * process, which loads and compiles most of the code once.
+ * Creates builds that each contain one planted bug. Only the mutated file and its transitive importers are
+ * copied; they import the rest from the original build. One process can therefore run many mutants and
+ * compile most of the code only once.
  *
- * Invariants: the build itself is never changed; a bug whose place is not found exactly once is an error, so that the table cannot rot; copies lie below build/mutants/,
- * where they find the packages of the project, and are not published.
+ * Invariants:
+ * - The original build is never modified.
+ * - An edit that does not match exactly once is an error, so the bug table cannot go stale.
+ * - Copies live under build/mutants/, where they resolve the project's packages and are not published.
  */
 import { mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
@@ -11,7 +14,10 @@ import type { PlantedBug } from './planted.ts';
 
 const IMPORTED = /(\bfrom\s*|\bimport\s*\(?\s*)(['"])(\.{1,2}\/[^'"]+)\2/g;
 
-/** The changed text of the file that a bug is planted in. @throws Error naming the bug and the edit that finds its place never, or more than once */
+/**
+ * Returns the text of the bug's file with its edits applied.
+ * @throws Error naming the bug and the edit, if the edit does not match exactly once
+ */
 export async function plantedText(build: string, bug: PlantedBug): Promise<string> {
   let text = await readFile(join(build, bug.file), 'utf8');
   if (bug.edits.length === 0) throw new Error(`${bug.name}: no edits`);
@@ -24,7 +30,7 @@ export async function plantedText(build: string, bug: PlantedBug): Promise<strin
   return text;
 }
 
-/** The modules of a build, and who imports whom; paths are below `build`. */
+/** The modules of a build and their import graph. Paths are relative to `build`. */
 export class Modules {
   readonly build: string;
   readonly #texts: ReadonlyMap<string, string>;
@@ -54,7 +60,7 @@ export class Modules {
     return new Modules(build, texts);
   }
 
-  /** Makes the copy and gives its directory, in which the changed modules lie as in `build`. */
+  /** Creates the mutated copy and returns its directory, which has the same layout as `build`. */
   async plant(bug: PlantedBug): Promise<string> {
     const changed = await plantedText(this.build, bug);
     const copy = join(this.build, 'mutants', bug.name);
@@ -76,7 +82,7 @@ export class Modules {
     return found;
   }
 
-  /** What was not copied is imported from the build. */
+  /** Redirects imports of modules that were not copied to the original build. */
   #withImports(text: string, file: string, copy: string, copied: ReadonlySet<string>): string {
     return text.replace(IMPORTED, (whole, before: string, quote: string, path: string) => {
       const target = join(dirname(file), path);

@@ -1,29 +1,32 @@
 /**
- * Mistakes that stores like this one have really made, each as a change to one place of the built code.
+ * Bugs that occurred in real stores of this kind, each expressed as a local edit of the compiled code.
  *
- * They exist here and nowhere else: plant.ts puts one of them into a copy of the build, so nothing of them is in the package. table.test.ts shows that each still finds
- * its place; main.ts, that the simulator finds each of them.
+ * plant.ts applies one bug at a time to a copy of the build, so none reaches the package. table.test.ts
+ * checks that each edit still applies. main.ts checks that the simulator detects each bug.
  */
 import type { FaultPlan } from '../../src/sim/faults/fault_plan.ts';
 import type { RunOptions } from '../../src/sim/run.ts';
 
-/** What a run is given besides its seed. */
+/** Options of a simulator run other than the seed. */
 export type RunSettings = Pick<RunOptions, 'kinds' | 'parts' | 'faults' | 'config' | 'nodes' | 'broker'>;
 
 export interface PlantedBug {
   readonly name: string;
-  /** What goes wrong, and which promise it breaks. */
+  /** Describes the bug and the guarantee that it breaks. */
   readonly what: string;
-  /** Below build/: the compiled form of the source of that name. */
+  /** Path of the compiled file, relative to build/. */
   readonly file: string;
   readonly edits: readonly Edit[];
-  /** Faults, sizes and settings that bring it out. Default: whatever a seed draws. */
+  /** Faults, sizes and settings that expose the bug. By default the seed determines them. */
   readonly settings?: RunSettings;
-  /** The violations that are its consequence: another one is no find. */
+  /** The violations expected from this bug. Any other violation does not count as detection. */
   readonly by: readonly string[];
-  /** The first seed that finds it: `npm run mutants -- --search` tells it. The simulator must find it within SEEDS seeds from this one on. */
+  /**
+   * The first seed that exposes the bug, as printed by `npm run mutants -- --search`. The simulator must
+   * detect the bug within `SEEDS` seeds from this one.
+   */
   readonly seed: number;
-  /** Calls of clients in a run. Default OPS. */
+  /** Number of client calls per run. Defaults to `OPS`. */
   readonly ops?: number;
 }
 
@@ -33,12 +36,15 @@ export interface Edit {
   readonly replace: string;
 }
 
-/** Seeds within which a bug must be found. */
+/** Number of seeds within which a bug must be detected. */
 export const SEEDS = 20;
-/** Calls of clients in a run. */
+/** Default number of client calls per run. */
 export const OPS = 600;
 
-/** What a leader has decided reaches the others some time later, or not at all: its successor does not know yet what is decided. */
+/**
+ * Followers learn the leader's commit index late or never, so a new leader does not yet know which entries
+ * are committed.
+ */
 const LEADERS_CUT_OFF_OVER_SLOW_LINKS: FaultPlan = {
   version: 1,
   steps: [
@@ -48,13 +54,19 @@ const LEADERS_CUT_OFF_OVER_SLOW_LINKS: FaultPlan = {
   ],
 };
 
-/** One leader after the other goes on for a moment without the others, which elect the next one; clients still ask it. */
+/**
+ * Each leader in turn is briefly isolated while the others elect a successor. Clients still send requests to
+ * the old leader.
+ */
 const LEADERS_CUT_OFF: FaultPlan = {
   version: 1,
   steps: [{ kind: 'leaderChurn', id: 1, atMs: 300, durationMs: 20_000, cutMs: 600, gapMs: 100 }],
 };
 
-/** Nobody reaches the leader, and one follower hears late of everything: what is asked of it is judged by what was, and is applied by what is. */
+/**
+ * Clients cannot reach the leader, and one follower lags. Requests to that follower are checked against stale
+ * state but applied to the current state.
+ */
 const CLIENTS_AT_A_SLOW_FOLLOWER: FaultPlan = {
   version: 1,
   steps: [
@@ -64,7 +76,7 @@ const CLIENTS_AT_A_SLOW_FOLLOWER: FaultPlan = {
   ],
 };
 
-/** One node has room for fewer sessions, and deletes fewer keys at once, than the others. */
+/** One node has lower limits on sessions and range deletes than the others. */
 const A_NODE_WITH_LOWER_LIMITS: FaultPlan = {
   version: 1,
   steps: [
@@ -79,7 +91,10 @@ const A_NODE_WITH_LOWER_LIMITS: FaultPlan = {
   ],
 };
 
-/** Leader after leader is cut off, and messages take so long that more than one successor stands for a term. */
+/**
+ * Leaders are isolated repeatedly, and messages are so slow that several candidates campaign in the same
+ * term.
+ */
 const SPLIT_VOTES: FaultPlan = {
   version: 1,
   steps: [
@@ -189,8 +204,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       },
     ],
   },
-  // That late ends of writes count for what replaced their entries (the ABA race) does no harm here, since a vote waits for all writes before it:
-  // nobody leads while one of them is under way. What follows is the nearest mistake that does.
+  // The ABA race, in which a late write completion counts for the entries that replaced its own, is harmless
+  // here. A vote waits for all earlier writes, so no node becomes leader with such a write in flight. This is
+  // the closest bug that does cause harm.
   {
     name: 'late-append-cuts-log',
     seed: 2,
@@ -243,7 +259,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { broker: false },
     edits: [{ find: 'else if (state.index <= appliedIndex)', replace: 'else if (state.index > 0)' }],
   },
-  // That only the new list decides while members change does no harm here, since one member comes or goes at a time: majorities of both lists share somebody.
+  // Using only the new voter set during a membership change is harmless here. Members change one at a time,
+  // so the old and new majorities always overlap.
   {
     name: 'half-is-a-majority',
     seed: 1,
@@ -449,16 +466,16 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { config: { node: { historyRevisions: 20 } } },
     edits: [
       {
-        find: 'if (fromRevision !== 0 && fromRevision < oldestWatchable)\n            throw compacted(fromRevision, oldestWatchable);',
+        find: 'if (fromRevision !== 0 && fromRevision < oldestWatchable)\n            throw compactedError(fromRevision, oldestWatchable);',
         replace: '',
       },
       {
-        find: 'if (watcher.synced || watcher.nextRevision >= oldestWatchable)\n                continue;\n            this.finish(watcher, compacted(watcher.nextRevision, oldestWatchable));',
+        find: 'if (watcher.synced || watcher.nextRevision >= oldestWatchable)\n                continue;\n            this.finish(watcher, compactedError(watcher.nextRevision, oldestWatchable));',
         replace:
           'if (!watcher.synced && watcher.nextRevision < oldestWatchable) watcher.nextRevision = oldestWatchable;',
       },
       {
-        find: 'this.finish(watcher, compacted(watcher.nextRevision, oldestWatchable));',
+        find: 'this.finish(watcher, compactedError(watcher.nextRevision, oldestWatchable));',
         replace: 'watcher.nextRevision = oldestWatchable;',
       },
     ],

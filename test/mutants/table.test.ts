@@ -1,4 +1,7 @@
-/** Every planted bug still finds its place in the built code, and none of them is in it. */
+/**
+ * Checks that every planted bug still applies to the compiled code, and that the build itself contains none
+ * of them.
+ */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';

@@ -1,4 +1,4 @@
-/** Byte streams over a message bus end as sockets do. */
+/** Tests that byte streams over a message bus close with the same semantics as sockets. */
 import * as assert from 'uvu/assert';
 import type { BusStream } from '../../src/nats/bus_stream.ts';
 import { BusStreams } from '../../src/nats/bus_streams.ts';
@@ -11,10 +11,10 @@ interface Ends {
   readonly lab: BrokerLab;
   readonly near: BusStream;
   readonly far: BusStream;
-  /** What the far end has got, and what each end was told. */
+  /** Returns the data that the far end received. `told` lists the events that each end emitted. */
   readonly got: () => string;
   readonly told: { readonly near: string[]; readonly far: string[] };
-  /** Streams that either side still knows. */
+  /** Returns the number of streams that the two sides still track. */
   readonly held: () => number;
 }
 

@@ -1,4 +1,7 @@
-/** `kvorum local --transport nats`, as `npm start -- --transport nats` runs it: it brings its own NATS server, outlives its loss, and leaves nothing behind. */
+/**
+ * Tests `kvorum local --transport nats`, as run by `npm start -- --transport nats`. It starts its own NATS
+ * server, survives that server's crash, and cleans up on exit.
+ */
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
@@ -38,7 +41,7 @@ if (requireBinaries(['nats-server']) !== undefined) {
     });
     await Promise.all([byPort.close(), byNats.close()]);
 
-    // However it ends, the server ends with it.
+    // The NATS server must exit even if the command is killed.
     command.child.kill('SIGKILL');
     await eventually('nobody to listen there', () =>
       connect({ nats: { servers: [address] }, timeoutMs: 500 }).then(

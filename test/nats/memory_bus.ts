@@ -1,4 +1,4 @@
-/** A bus within a test: what is published arrives in the same call. */
+/** An in-memory message bus for tests. It delivers messages synchronously. */
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../src/nats/bus.ts';
 
 interface Subscriber {
@@ -17,7 +17,7 @@ export class MemoryBus implements Bus {
     return this.#connected;
   }
 
-  /** Cut off, everything that is published is lost. */
+  /** While disconnected, the bus drops all published messages. */
   set connected(connected: boolean) {
     this.#connected = connected;
     for (const listener of this.#listeners) listener(connected);

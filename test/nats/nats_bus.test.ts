@@ -1,4 +1,4 @@
-/** Subscriptions of a bus that the server refuses, and those that end while the bus is cut off. */
+/** Tests bus subscriptions that the server rejects or that end while the bus is disconnected. */
 // needs: nats-server
 
 import { writeFileSync } from 'node:fs';

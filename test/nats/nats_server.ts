@@ -15,7 +15,7 @@ export class NatsServer {
   #child: ChildProcess | undefined;
   #port = -1;
 
-  /** `config`: in the language of the server, beside its port. */
+  /** @param config extra settings in NATS configuration syntax, excluding the port */
   constructor(binary: string, config = '', started: (pid: number) => void = () => undefined) {
     this.#binary = binary;
     this.#config = config;
@@ -59,7 +59,7 @@ export class NatsServer {
     await until(() => {
       if (child.exitCode !== null) throw new Error(`nats-server ended: ${log}`);
       const name = readdirSync(this.#folder).find((one) => one.endsWith(`_${child.pid}.ports`));
-      // It is there before it is written.
+      // The file may exist before its content is complete.
       if (name !== undefined) ports = readFileSync(join(this.#folder, name), 'utf8').trim();
       return ports.endsWith('}') && /Server is ready/.test(log);
     }, 'the NATS server to listen');
@@ -67,7 +67,7 @@ export class NatsServer {
     this.#port = Number(new URL(nats[0]).port);
   }
 
-  /** Ends the process at once. */
+  /** Kills the server with SIGKILL and waits for it to exit. */
   async kill(): Promise<void> {
     const child = this.#child;
     this.#child = undefined;

@@ -1,4 +1,6 @@
-/** Connections to a NATS server over TLS with a client certificate, which is replaced while the bus is in use. */
+/**
+ * Connections to a NATS server over TLS with a client certificate, which is replaced while the bus is in use.
+ */
 // needs: nats-server
 import { copyFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -36,7 +38,7 @@ if (binaries !== undefined) {
     });
     try {
       await until(() => bus.connected, 'the first connection');
-      // From now on the server knows the second certificate only.
+      // After its restart, the server accepts only the second certificate.
       use(issue('second', { usage: 'client' }));
       await broker.kill();
       await until(() => !bus.connected, 'the connection to break');

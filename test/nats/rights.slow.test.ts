@@ -1,6 +1,7 @@
 /**
- * Who may do what at a NATS server: the example configuration in deploy/ lets a cluster and its clients work, and no node speak as another. Wrong credentials, and a server that comes late, are named
- * and got over.
+ * Tests NATS permissions. The example configuration in deploy/ lets a cluster and its clients work and
+ * prevents nodes from impersonating each other. Nodes report and recover from wrong credentials and from a
+ * server that starts late.
  */
 // needs: nats-server
 
@@ -25,7 +26,10 @@ import { NatsServer } from './nats_server.ts';
 const binaries = requireBinaries(['nats-server']);
 const PASSWORDS = ['NODE_1_PASSWORD', 'NODE_2_PASSWORD', 'NODE_3_PASSWORD', 'CLIENT_PASSWORD'];
 
-/** With a port of the test's own, and passwords that are their names. */
+/**
+ * Returns the example configuration without its listen address, and with each password set to its variable
+ * name.
+ */
 function exampleConfig(): string {
   let text = readFileSync('deploy/nats/nats-server.conf', 'utf8').replace(/^listen:.*$/m, '');
   for (const name of PASSWORDS) text = text.replaceAll(`$${name}`, name);
@@ -38,7 +42,7 @@ interface Nodes {
   stop(): Promise<void>;
 }
 
-/** Three nodes that listen on no port for each other. */
+/** Starts three nodes that have no peer port and communicate only through NATS. */
 async function startNodes(natsOf: (id: number) => ConfigInput['nats']): Promise<Nodes> {
   const ports = await freePorts(3);
   const members = ports.map((port, i) => ({
@@ -106,7 +110,8 @@ if (binaries !== undefined) {
     try {
       await Promise.all(nodes.servers.map((server) => server.whenLed(20_000)));
       await nodes.servers[2]!.stop();
-      // With the rights of the third it claims to be the first: under the first one's name, then under its own.
+      // The impostor uses node 3's credentials and claims to be node 1, first with node 1's NATS name and
+      // then with node 3's.
       impostors = ['node-1', 'node-3'].map(impostorNamed);
       const heard: string[] = [];
       for (const impostor of impostors) {

@@ -1,4 +1,7 @@
-/** A node that is started at other addresses than the cluster has on record for it: alone it changes the record, beside others it says so. */
+/**
+ * Tests a node that starts with addresses other than those in its member record. A single node updates the
+ * record. A node with peers logs the mismatch.
+ */
 import * as assert from 'uvu/assert';
 import { AddressReconciler } from '../../src/node/directory/address_reconciler.ts';
 import type { Service } from '../../src/service/service.ts';
@@ -125,7 +128,7 @@ test('a second member is told a host in place of the wildcard of the first, or i
 test('both addresses of a member change at once, and a stand-in for the one of clients follows the other', () =>
   withLab(1, async (lab) => {
     const service: Service = lab.node(1).node.service;
-    // As a client of etcd adds a member: it knows no other address.
+    // Add the member as an etcd client would, with only one address.
     const { id } = await service.memberAdd({ peerAddress: 'a:1', clientAddress: 'a:1' });
     await service.memberUpdate(id, 'a:2');
     assert.equal(await recorded(lab, id), ['a:2', 'a:2']);

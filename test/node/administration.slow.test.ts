@@ -1,4 +1,7 @@
-/** Calls of administration on a cluster, by users with one action each: at the leader, and at a node that passes them on. */
+/**
+ * Tests admin calls by users who are each granted one admin action, both on the leader and on a follower that
+ * forwards them.
+ */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { Command } from '../../src/kv/model/command.ts';
@@ -21,7 +24,7 @@ const ALARM = { type: 'corrupt', member: 9, byNode: false } as const;
 const LIMITS = { maxBytes: 0, maxKeys: 100, maxRequestsPerSecond: 0 };
 const NOBODY = 99;
 
-/** Each call so that it changes little, or fails for another reason than a missing right. */
+/** Each call either changes little or fails for a reason other than a missing permission. */
 const CALLS: Record<AdministrationCall, (service: Service, options: CallOptions) => Promise<unknown>> = {
   'auth.change': ({ auth }, options) => auth.change({ type: 'roleAdd', role: 'plain' }, options),
   'auth.user': ({ auth }, options) => auth.user('root', options),
@@ -47,7 +50,7 @@ const CALLS: Record<AdministrationCall, (service: Service, options: CallOptions)
   clusterHash: (service, options) => service.clusterHash(options),
 };
 
-/** The same as commands, which clients may send as well. */
+/** Admin actions that clients can also send as raw commands. */
 const COMMANDS: readonly (readonly [AdminAction, Command])[] = [
   ['compaction', { type: 'compact', revision: 0 }],
   ['alarms', { type: 'alarm', action: 'clear', alarm: ALARM }],
@@ -129,7 +132,7 @@ test('an action holds from its grant to its end, on every node; who manages user
           'fine',
         );
       const revoked = { key: actionKey('compaction'), end: undefined };
-      // Who lacks an action may take it from others.
+      // A user may revoke an action from others without holding it.
       await two.auth.change({ type: 'roleRevoke', role: 'ops', ...revoked }, { identity: eve });
     }
     const asEve = { identity: eve };

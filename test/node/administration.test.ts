@@ -1,4 +1,7 @@
-/** Actions of administration: which call needs which, how they are granted, and what who manages users cannot give themselves. */
+/**
+ * Tests admin actions: which action each call requires, how actions are granted, and that user administrators
+ * cannot escalate their own privileges.
+ */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { AuthTable } from '../../src/kv/auth/auth.ts';
@@ -70,7 +73,10 @@ test('an unknown action is refused with those that there are', () => {
   }
 });
 
-/** `eve` manages users and backups; `ops` has members; `admin` the role root; `ann` only keys. */
+/**
+ * Builds an auth table in which eve manages users and backups, ops manages members, admin has the root role,
+ * and ann can only access keys.
+ */
 function table(): AuthTable {
   const auth = new AuthTable(() => true);
   const grants: Record<string, readonly Grant[]> = {

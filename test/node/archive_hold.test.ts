@@ -1,4 +1,4 @@
-/** How long a node keeps its log for continuous backups. */
+/** Tests how long a node retains its log for continuous backups. */
 import * as assert from 'uvu/assert';
 import { ArchiveHold, HOLD_MS } from '../../src/node/background/archive_hold.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
@@ -13,7 +13,7 @@ async function lab(disk = new MemoryDisk()) {
     logBytes: () => state.logBytes,
     warn: (message) => state.warnings.push(message),
   });
-  /** A round of housekeeping, and what it writes. */
+  /** Runs one housekeeping round and waits for its disk writes. */
   const round = async (): Promise<number | undefined> => {
     const needed = hold.retainAfterIndex();
     for (let turn = 0; turn < 10; turn++) await new Promise((resolve) => setImmediate(resolve));

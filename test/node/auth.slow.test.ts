@@ -1,4 +1,7 @@
-/** Users and rights on a cluster: who is served where, and what happens to calls and watches when rights change. */
+/**
+ * Tests users and permissions on a cluster: access on each node, and the effect of permission changes on
+ * calls and watches.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -76,13 +79,13 @@ test('on every node: nobody without a name, each within their rights, root every
       assert.is(await codeOf(() => service.scan({ ...scan, end: undefined }, { identity: root })), 'fine');
       const { user, generation } = (await service.auth.identify(token))!;
       assert.equal([user, generation], [ann.user, ann.generation], 'one token for all nodes');
-      // The cluster is root's.
+      // Root may administer the cluster; an ordinary user may not.
       assert.is(await codeOf(() => service.moveLeader(leader.id, { identity: ann })), 'PERMISSION_DENIED');
       assert.is(await codeOf(() => service.memberRemove(9, { identity: ann })), 'PERMISSION_DENIED');
       assert.is(await codeOf(() => service.memberRemove(9)), 'USER_EMPTY');
       assert.is(await codeOf(() => service.memberRemove(9, { identity: root })), 'MEMBER_NOT_FOUND');
       assert.is((await service.members()).members.length, 3, 'where the nodes are is for everybody');
-      // What is the cluster's own is not for clients to say.
+      // Clients may not send internal commands.
       const forged = encodeCommand({
         type: 'asUser',
         user: '',
@@ -93,7 +96,7 @@ test('on every node: nobody without a name, each within their rights, root every
       const change = encodeCommand({ type: 'authChange', change: { type: 'disable' } });
       assert.is(await codeOf(() => service.write(change, { identity: root })), 'INVALID_ARGUMENT');
     }
-    // What is held open in this process is the process's own.
+    // The embedded store is exempt from permission checks.
     await lab.node(1).store.put('z', 'mine');
     assert.equal(await lab.node(2).store.get('z'), bytes('mine'));
   } finally {
@@ -220,7 +223,7 @@ test('writes go on while rights that do not concern them change', async () => {
     for (let i = 0; i < 30; i++) await changes(service, { type: 'roleAdd', role: `r${i}` });
     going = false;
     await Promise.all(writing);
-    // And one that does is in force for every write that begins after it.
+    // A change that affects the user applies to every write that starts after it.
     await changes(service, { type: 'userRevokeRole', user: 'ann', role: 'app' });
     for (const id of [1, 2, 3])
       assert.is(
@@ -265,7 +268,7 @@ test('a watch ends when its right ends, before anything that comes after is deli
     await watch('root', 'a', 'b', INTERNAL_IDENTITY);
     cancelled.cancel();
     await writes(service, INTERNAL_IDENTITY, put('a', '1'));
-    // Proposed in one turn, and so perhaps applied in one.
+    // Both are proposed in the same event loop turn, so they may be applied together.
     await Promise.all([
       changes(service, { type: 'roleRevoke', role: 'app', key: key('a'), end: key('b') }),
       writes(service, INTERNAL_IDENTITY, put('a', '2')),

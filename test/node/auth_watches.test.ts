@@ -1,11 +1,18 @@
-/** Watches that lose a right here: whether that is news, or long past. */
+/**
+ * Tests watches that lose their read permission on this node, when the revocation is current and when it is
+ * already superseded.
+ */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { AuthGate } from '../../src/node/calls/auth/auth_gate.ts';
 import { AuthWatches } from '../../src/node/calls/auth/auth_watches.ts';
 import { test } from '../suite.ts';
 
-/** Takes the right away from a watch; `backWhenFresh`: it was given again in what this node has not applied yet. Gives what the reader is told, and how often it was delivered to. */
+/**
+ * Revokes a watch's read permission. Returns the error code that the watcher receives and whether the watch
+ * was cancelled.
+ * @param backWhenFresh true if an entry that this node has not yet applied restores the permission
+ */
 async function lose(backWhenFresh: boolean): Promise<{ code: string; cancelled: boolean }> {
   let mayRead = true;
   let cancelled = false;

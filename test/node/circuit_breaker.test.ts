@@ -1,4 +1,4 @@
-/** The circuit breaker by itself, and in the requests between nodes. */
+/** Tests the circuit breaker in isolation and in requests between nodes. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

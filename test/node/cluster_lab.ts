@@ -1,7 +1,9 @@
 /**
- * A cluster of real nodes in one process, on disks in memory and a network in memory that can be cut. Time comes from `testPorts`.
+ * A cluster of real nodes in one process, with in-memory disks and an in-memory network that can be
+ * partitioned. Time comes from `testPorts`.
  *
- * A crash takes the node away between two turns and loses what its disk had not synced; the next start of that node opens what is left.
+ * A crash halts a node between two event loop turns and discards its unsynced data. The node restarts from
+ * the remaining data.
  */
 
 import { createStore } from '../../src/client/store.ts';
@@ -27,7 +29,7 @@ const MIB = 1024 * 1024;
 /** Long enough for a cluster in real time on a busy machine. */
 export const WAIT_MS = 20_000;
 
-/** Small and quick: elections take a few hundred milliseconds. */
+/** Small sizes and fast ticks: elections take a few hundred milliseconds. */
 export const LAB_CONFIG = {
   raft: { tickMs: 10, electionTicks: 25, heartbeatTicks: 2 },
   storage: { memtableSizeBytes: MIB, segmentSizeBytes: MIB, preallocateBytes: 64 * 1024 },
@@ -38,7 +40,7 @@ export interface LabNode {
   readonly node: KvorumNode;
   readonly store: Store;
   readonly ports: SleepyPorts;
-  /** Set when the node has ended by itself. */
+  /** Set when the node shuts itself down. */
   readonly ended: { reason: KvError | undefined; is: boolean };
 }
 
@@ -47,7 +49,7 @@ export class ClusterLab {
   readonly disks = new Map<number, MemoryDisk>();
   readonly nodes = new Map<number, LabNode>();
   readonly config: Config;
-  /** Housekeeping of nodes started from now on runs so many times as often. */
+  /** Factor by which housekeeping runs more often. A change affects only nodes started afterwards. */
   hurry: number;
   readonly #founders: Member[];
   readonly #joined = new Map<number, Identity>();
@@ -63,12 +65,12 @@ export class ClusterLab {
     this.#founders = Array.from({ length: count }, (_, i) => memberOf(i + 1));
   }
 
-  /** A lab with no node running yet. */
+  /** Creates a lab without starting any node. */
   static create(count: number, config: ConfigInput, hurry: number): ClusterLab {
     return new ClusterLab(count, config, hurry);
   }
 
-  /** @param disks disks that are not plain ones, by node. */
+  /** @param disks custom disks by node ID */
   static async start(
     count: number,
     config: ConfigInput = {},
@@ -82,7 +84,7 @@ export class ClusterLab {
     return lab;
   }
 
-  /** Starts a node that is not running, on the disk that it left (or on a new one). */
+  /** Starts a stopped node on its existing disk, or on a new disk if it has none. */
   async startNode(id: number): Promise<LabNode> {
     const disk = this.disks.get(id) ?? new MemoryDisk();
     this.disks.set(id, disk);
@@ -157,11 +159,11 @@ export class ClusterLab {
     return found;
   }
 
-  /** The node that leads and is reachable by a majority; waits for it. */
+  /** Waits for a leader and returns the one with the highest term. */
   async leader(): Promise<LabNode> {
     const find = (): LabNode | undefined => {
       const leaders = [...this.nodes.values()].filter(({ node }) => node.service.status().role === 'leader');
-      // Right after a partition an old leader may not know yet: the newest term counts.
+      // Right after a partition, the old leader may not have stepped down yet.
       return leaders.sort((a, b) => b.node.service.status().term - a.node.service.status().term)[0];
     };
     await until(() => find() !== undefined, 'a leader');
@@ -172,7 +174,9 @@ export class ClusterLab {
     return [...this.nodes.values()].find(({ id }) => id !== leader.id)!;
   }
 
-  /** Power loss: the node stops where it is, and its disk keeps only what it must. */
+  /**
+   * Simulates power loss: the node halts immediately, and its disk loses unsynced data according to `rule`.
+   */
   crash(id: number, rule: LossRule = 'all', random: () => number = () => 0): void {
     const { node } = this.node(id);
     this.nodes.delete(id);
@@ -180,14 +184,14 @@ export class ClusterLab {
     node.halt();
   }
 
-  /** The process of a node is stopped: no timer of it runs, and nothing is taken from its connections. */
+  /** Pauses a node like SIGSTOP: its timers do not fire and it receives no frames. */
   sleep(id: number): void {
     for (const other of this.disks.keys())
       if (other !== id) this.network.setLink(other, id, { ...this.network.fault(other, id), held: true });
     this.node(id).ports.sleep();
   }
 
-  /** It goes on: with its timers first, or with what waits in its connections. */
+  /** Resumes a paused node. `first` selects whether overdue timers or queued frames are handled first. */
   wake(id: number, first: 'timers' | 'frames'): void {
     const receive = (): void => {
       for (const other of this.disks.keys())
@@ -204,12 +208,13 @@ export class ClusterLab {
     await node.stop();
   }
 
-  /** Ends all nodes without ceremony: their disks are gone with the lab. */
+  /** Halts all nodes without a clean shutdown, since the disks are discarded with the lab. */
   async stop(): Promise<void> {
     const running = [...this.nodes.values()];
     this.nodes.clear();
     for (const { node } of running) node.halt();
-    // What is still under way below a node ends with its disk: an engine would wait for room on a full one for ever.
+    // Crash the disks to abort pending I/O. Otherwise an engine on a full disk would wait for free space
+    // forever.
     for (const disk of this.disks.values()) disk.crash('none', () => 0);
   }
 }
@@ -220,7 +225,7 @@ function memberOf(id: number): Member {
   return { id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` };
 }
 
-/** Puts with retries, as a client does: gives the revision. */
+/** Puts a key through a random node and retries on retryable errors, as a client does. */
 export async function persistentPut(lab: ClusterLab, key: string, value: string): Promise<void> {
   const deadline = testPorts.clock.wallMs() + WAIT_MS;
   for (;;) {

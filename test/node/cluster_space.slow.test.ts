@@ -1,4 +1,7 @@
-/** Nodes of a cluster whose disks are full: the others go on, and where too many are full only deletes are taken. */
+/**
+ * Tests cluster nodes with full disks. The other nodes keep serving. If too many disks are full, the cluster
+ * accepts only deletes.
+ */
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
@@ -19,7 +22,7 @@ const CONFIG: ConfigInput = {
 };
 const VALUE = 'x'.repeat(40 * KIB);
 
-/** Somebody else takes what room there is, but for `leftBytes`. */
+/** Simulates another program using all free space except `leftBytes`. */
 function takeRoom(disk: MemoryDisk, leftBytes: number): void {
   disk.capacityBytes = disk.usedBytes() + leftBytes;
 }

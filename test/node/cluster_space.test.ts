@@ -1,11 +1,11 @@
-/** When a leader holds writes back for want of room, and to whom it hands over. */
+/** Tests when a leader blocks writes for lack of disk space, and which node it transfers leadership to. */
 import * as assert from 'uvu/assert';
 import { ClusterSpace, type ClusterSpaceOptions } from '../../src/node/background/cluster_space.ts';
 import { MemberStatuses } from '../../src/node/background/member_statuses.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
-/** The leader is node 1 of `voters`; `health` is what the others answer, if they do. */
+/** Sets up node 1 as the leader of `voters` nodes. `health` holds the status of each peer that responds. */
 async function roomOf(voters: number, isFull: boolean, health: Record<number, string>) {
   const transfers: number[] = [];
   let nowMs = 10_000;

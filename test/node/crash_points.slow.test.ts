@@ -1,6 +1,7 @@
 /**
- * One node, cut off from power at every operation of its disk in turn, under every kind of loss. The work covers every kind of write, expiry, compaction,
- * checkpoints, flushes and merges of tables, log rotation and log cuts. What was acknowledged must be there afterwards, what was not must be there whole or not at all.
+ * Cuts power to a single node at each disk operation in turn, under every data loss rule. The workload covers
+ * all write types, expiry, history compaction, checkpoints, flushes, table compactions, log rotation and log
+ * truncation. Acknowledged writes must survive. Unacknowledged writes must be either complete or absent.
  */
 
 import * as assert from 'uvu/assert';
@@ -20,7 +21,7 @@ import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const BUDGET_MS = timeBudgetMs(40_000, 'KVORUM_CRASH_MS');
-/** So many whatever the time: a slow machine is no fault. */
+/** Minimum number of power cuts, even if a slow machine exceeds the time budget. */
 const LEAST_CUTS = 20;
 const HURRY = 100;
 const CONFIG = {
@@ -41,7 +42,10 @@ interface Step {
   readonly change: (model: Model) => void;
 }
 
-/** One after the other: so what is there after a crash is the state after the last acknowledged step, or after the one that was under way. */
+/**
+ * Steps run sequentially, so a crash leaves the state after either the last acknowledged step or the step in
+ * flight.
+ */
 function steps(): Step[] {
   const list: Step[] = [];
   const value = (i: number, bytes: number): string => `${i}:`.padEnd(bytes, 'v');
@@ -84,12 +88,12 @@ function steps(): Step[] {
 }
 
 interface Outcome {
-  /** Models of which one must be found. */
+  /** The recovered state must equal one of these models. */
   readonly allowed: readonly Model[];
   readonly revision: number;
 }
 
-/** Works until the disk goes down, or all is done. */
+/** Runs the workload until it completes or the disk loses power. */
 async function work(lab: ClusterLab): Promise<Outcome> {
   const model: Model = new Map();
   let revision = 0;
@@ -125,7 +129,7 @@ async function contentOf(store: Store): Promise<Model> {
   return found;
 }
 
-/** Starts the node, where it may fail because its disk goes down. */
+/** Starts the node. Returns false if the disk loses power during startup. */
 async function started(lab: ClusterLab, disk: MemoryDisk): Promise<boolean> {
   try {
     const { node } = await lab.startNode(1);
@@ -143,13 +147,16 @@ async function crash(lab: ClusterLab, disk: MemoryDisk, rule: LossRule, random: 
   else disk.crash(rule, random);
 }
 
-/** Cuts the power at operation `at` of the work, and again at operation `again` (0: not) of the start after it. Gives the number of operations in all. */
+/**
+ * Cuts power at disk operation `at` of the workload, then at operation `again` of the restart (0 for no
+ * second cut). Returns the total number of operations.
+ */
 async function cutAt(at: number, again: number, rule: LossRule, seed: number): Promise<number> {
   const lab = ClusterLab.create(1, CONFIG, HURRY);
   try {
     return await cutIn(lab, at, again, rule, seeded(seed));
   } finally {
-    // What a failure leaves running would keep this file from ending.
+    // A node left running after a failure would keep the process from exiting.
     await lab.stop();
   }
 }
@@ -196,7 +203,8 @@ test('a power cut at any operation of the disk loses nothing that was acknowledg
   assert.ok(total > 150, `${total} operations: too few to show anything`);
   const started = performance.now();
   let runs = 0;
-  // Spread over the whole work first, closer and closer; again with another rule when every operation was met.
+  // Spread the crash points over the whole workload with increasing density. Once all are covered, repeat
+  // with another loss rule.
   const spread = (at: number): number => (at * 0.618034) % 1;
   const order = Array.from({ length: total }, (_, i) => i + 1).sort((a, b) => spread(a) - spread(b));
   for (; runs < Math.min(total, LEAST_CUTS) || performance.now() - started < BUDGET_MS; runs++) {
@@ -209,7 +217,7 @@ test('a power cut at any operation of the disk loses nothing that was acknowledg
       console.error(
         `power cut at operation ${at} of ${total}, again at ${again}, rule ${rule}, seed ${runs}`,
       );
-      // The test runner trips over the details of a KvError.
+      // Wrap the error, because the test runner cannot handle the `details` of a KvError.
       throw new Error(String((error as Error).stack), { cause: error });
     }
   }

@@ -1,4 +1,7 @@
-/** A node that is its whole cluster and has damaged data: nobody can repair it, so it must not log what it could not apply. */
+/**
+ * Tests a single-node cluster with damaged data. It has no peer to repair from, so it must not log commands
+ * that it cannot apply.
+ */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

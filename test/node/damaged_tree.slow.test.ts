@@ -1,6 +1,6 @@
 /**
- * Trees that do not open: a node whose cluster has the data sets its tree aside, votes on with the log that it still has, and is filled from another node; a node
- * alone refuses to start and touches nothing.
+ * Tests trees that fail to open. A cluster member sets its tree aside, keeps voting with its remaining log,
+ * and restores the data from a peer. A single node refuses to start and changes nothing.
  */
 
 import * as assert from 'uvu/assert';
@@ -33,7 +33,7 @@ const CONFIG: ConfigInput = {
 const keyOf = (i: number): string => `key-${String(i).padStart(4, '0')}`;
 const contentOf = (i: number): string => `<value of ${keyOf(i)}>`.padEnd(30 * KIB, '.');
 
-/** A cluster whose logs have been cut. */
+/** Starts a cluster and writes enough data for every node to truncate its log. */
 async function filled(count: number): Promise<ClusterLab> {
   const lab = await ClusterLab.start(count, CONFIG, new Map(), HURRY);
   const { store } = await lab.leader();
@@ -115,7 +115,7 @@ for (const [what, harm] of Object.entries(HARMS)) {
       await lab.stopNode(node.id);
       const before = (await filesBelow(disk, `node-${node.id}/tree`)).length;
       await harm(disk, node.id);
-      // Of the two that are left only one stays: nothing is decided without the damaged node.
+      // Stop one of the two healthy nodes, so that nothing commits without the damaged node.
       const third = [...lab.nodes.values()].find(
         ({ id }) => id !== node.id && id !== lab.nodes.get(id)!.node.service.status().leader,
       )!;

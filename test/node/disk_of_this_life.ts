@@ -1,8 +1,8 @@
 /**
- * A node's disk, for as long as the node lives: after a crash of the disk every operation fails.
+ * Wraps a disk for one incarnation of a node. After the disk crashes, every operation on the wrapper fails.
  *
- * A node that lost its power does nothing any more, but in these tests its pending promises go on in the same process: without this, a file that the
- * crashed node was about to remove would be removed under the node that has been started in its place.
+ * In these tests, a crashed node's pending promises keep running in the same process. Without the wrapper
+ * they could remove a file that the restarted node is using.
  */
 import { type Disk, DiskError } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

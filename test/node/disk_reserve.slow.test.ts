@@ -1,4 +1,7 @@
-/** A disk that is full to the last byte: the reserve lets deletes through, they are flushed and compacted, and the store goes on by itself. */
+/**
+ * Tests a completely full disk. The disk reserve lets deletes commit, flush and compact, and the store
+ * recovers automatically.
+ */
 
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
@@ -21,14 +24,14 @@ const CONFIG: ConfigInput = {
 
 const keyOf = (i: number): string => `key-${String(i).padStart(5, '0')}`;
 
-/** False: there was no room at that moment. */
+/** Puts a key. Returns false if the put fails with NO_SPACE. */
 async function isPut(store: LabNode['store'], key: string, value: string): Promise<boolean> {
   const failure = await failureIfAny(store.put(key, value));
   assert.ok(failure === undefined || failure.code === 'NO_SPACE', failure?.message);
   return failure === undefined;
 }
 
-/** Writes until the disk takes no more. Gives how many keys there are. */
+/** Writes until the disk is full. Returns the number of keys written. */
 async function fill(lab: ClusterLab): Promise<number> {
   const { store } = lab.node(1);
   const disk = lab.disks.get(1)!;
@@ -66,7 +69,7 @@ for (const restarted of [false, true]) {
       assert.is(text(await lab.node(1).store.get(keyOf(3)))?.slice(0, 2), '3:', 'reads go on');
       if (restarted) {
         await lab.stopNode(1);
-        // The log that it needed no more is gone; somebody else has taken the room.
+        // The node has deleted its obsolete log segments. Simulate another program taking the freed space.
         disk.capacityBytes = disk.usedBytes() + 2 * MIB;
         await lab.startNode(1);
         await lab.leader();
@@ -75,7 +78,7 @@ for (const restarted of [false, true]) {
       const { store } = lab.node(1);
       const remove = (): Promise<unknown> =>
         store.txn({ then: [{ type: 'deleteRange', start: keyOf(1), end: keyOf(count) }] });
-      // The log finds the room within a second or so.
+      // The log detects the free space within about a second.
       await until(async () => (await failureIfAny(remove())) === undefined, 'the delete to be taken');
       await until(() => health(lab.node(1)) === 'ok', 'the store to heal');
       await until(() => isPut(store, 'more', 'x'), 'writes to go on');

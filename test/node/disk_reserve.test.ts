@@ -1,4 +1,7 @@
-/** The reserve alone, on a disk in memory: a process that ends at any point of its making leaves nothing that refuses a write where there is room. */
+/**
+ * Tests the disk reserve in isolation on an in-memory disk. A crash at any point while the reserve is created
+ * must not cause writes to be rejected when space is available.
+ */
 
 import * as assert from 'uvu/assert';
 import { DiskReserve, type DiskReserveOptions } from '../../src/node/directory/disk_reserve.ts';

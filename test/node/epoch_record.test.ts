@@ -1,4 +1,7 @@
-/** What a member remembers of epochs, its own and its peers': by this a member is found out that has forgotten something. */
+/**
+ * Tests a member's record of its own and its peers' epochs, which is used to detect members that have lost
+ * state.
+ */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';

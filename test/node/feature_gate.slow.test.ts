@@ -1,4 +1,7 @@
-/** What earlier releases cannot handle is used only once every member knows it; test/releases/rolling.slow.test.ts shows the same with nodes of release 0.1.0. */
+/**
+ * Tests that a new feature is used only once every member supports it. test/releases/rolling.slow.test.ts
+ * tests the same with real 0.1.0 nodes.
+ */
 import * as assert from 'uvu/assert';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { FEATURES } from '../../src/node/upgrade/features.ts';
@@ -14,7 +17,7 @@ import { ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
-/** A refusal holds for five seconds: here, for a tenth of that. */
+/** Shortens the five seconds for which a rejection stays in effect to half a second. */
 const HURRY = 10;
 
 const grant = (node: KvorumNode) =>
@@ -23,14 +26,17 @@ const grant = (node: KvorumNode) =>
     { identity: INTERNAL_IDENTITY },
   );
 
-/** Release 0.1.0 leaves no note in a data directory. */
+/** Restarts a node without release.json, which release 0.1.0 does not write. */
 async function asFromRelease010(lab: ClusterLab, id: number) {
   await lab.stopNode(id);
   await lab.disks.get(id)!.remove(`node-${id}/release.json`);
   await lab.startNode(id);
 }
 
-/** Answers questions as release 0.1.0 does: with its status. */
+/**
+ * Makes a node answer feature queries with its status, as release 0.1.0 does. Returns a function that undoes
+ * this.
+ */
 function answerAsRelease010({ node }: LabNode): () => void {
   const { answer } = node.features;
   node.features.answer = async () => encodeJson({ id: 1, version: '0.1.0' });
@@ -92,7 +98,7 @@ test('after the finish a member of an earlier release is kept out until it is up
     await leader.node.features.finish();
     const late = lab.follower(leader);
     const upgrade = answerAsRelease010(late);
-    // As if it had been started anew.
+    // Simulate a restart of the member.
     for (const { id, node } of lab.nodes.values()) if (id !== late.id) node.features.onDisconnect(late.id);
     await until(() => late.node.service.status().leader === 0, 'the member to lose its leader');
     const { revision } = await leader.store.put('a', 'x');

@@ -1,4 +1,4 @@
-/** Sizes of the pieces in which a store takes room, on small disks and large ones. */
+/** Tests how storage unit sizes are scaled to small and large disks. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { fitSizes, fitToDisk, largestUnitBytes } from '../../src/node/replication/fitted_sizes.ts';

@@ -1,4 +1,4 @@
-/** How many bytes of history may stay: by setting, by what is live, by the room that is left. */
+/** Tests the history size limit, which depends on the settings, the live data size and the free space. */
 import * as assert from 'uvu/assert';
 import { compactTarget } from '../../src/kv/compaction.ts';
 import { oldestRevisionWithinLimit } from '../../src/node/background/history_bound.ts';
@@ -10,7 +10,7 @@ const MIB = 1024 * 1024;
 const RULES = { historyRevisions: 100_000, historyHours: 0 };
 const ANY_ROOM = Number.POSITIVE_INFINITY;
 
-/** 1,000 revisions, each of which superseded a MiB. */
+/** Returns a fake engine with 1,000 revisions, each of which superseded 1 MiB. */
 function engineWith(treeBytes: number): Engine {
   const history = new HistorySizeEstimator();
   for (let revision = 1; revision <= 1_000; revision++) {

@@ -1,4 +1,7 @@
-/** Checkpoints and log cuts: the log must stay short whatever is written, also after a disk was full for a while. */
+/**
+ * Tests checkpoints and log truncation. The log must stay short under any workload, even after the disk was
+ * temporarily full.
+ */
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
@@ -53,7 +56,7 @@ test('a flush that found no room is made when there is some, without any write: 
   try {
     const { store } = await lab.leader();
     const disk = lab.disks.get(1)!;
-    // Room for the log, not for a table beside it.
+    // Leave enough space for the log, but not for a table as well.
     disk.capacityBytes = 1.7 * MIB;
     let refused: KvError | undefined;
     for (let i = 0; i < 400 && refused === undefined; i++) {

@@ -1,4 +1,4 @@
-/** Damage to node.json: a node never takes a damaged identity for its own. */
+/** Tests that a node never accepts a corrupt identity from node.json. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

@@ -1,6 +1,6 @@
 /**
- * A follower that is far behind installs a snapshot, and its power is cut at every operation of its disk in turn. It must come back, catch up and end up
- * with the very same state as the leader.
+ * Cuts power at each disk operation in turn while a lagging follower installs a snapshot. The follower must
+ * restart, catch up and reach the same state as the leader.
  */
 
 import * as assert from 'uvu/assert';
@@ -30,7 +30,10 @@ const CONFIG = {
   node: { historyRevisions: 12 },
 } satisfies ConfigInput;
 
-/** Writes until the leader's log no longer holds what it holds now: who has not more than that needs a snapshot. */
+/**
+ * Writes until the leader has truncated all its current log entries, so that a follower left at this point
+ * needs a snapshot.
+ */
 async function writeAway(lab: ClusterLab, leader: LabNode, round: number): Promise<void> {
   const segments = async (): Promise<number[]> =>
     (await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`)).map((name) => Number.parseInt(name, 16));
@@ -55,7 +58,7 @@ test('a power cut at any operation of an installation leaves a follower that cat
     let operations = 0;
     let cuts = 0;
     let installed = 0;
-    // A slow machine gets more time, but an installation that never comes must not keep the test running.
+    // Give a slow machine more time, but cap the attempts in case no snapshot is ever installed.
     const tooFew = (): boolean => installed < LEAST_INSTALLED && cuts < MOST_CUTS_FOR_THEM;
     for (let at = 1; tooFew() || performance.now() - started < BUDGET_MS; at++) {
       if (operations > 0 && at > operations) at = 1;
@@ -66,7 +69,7 @@ test('a power cut at any operation of an installation leaves a follower that cat
       const disk = lab.disks.get(id)!;
       const before = disk.operations;
       disk.crashAt(at + 1);
-      // It may die while it starts, while it installs, or not at all when the operation never comes.
+      // The node may crash during startup or installation, or not at all if it never reaches the operation.
       await lab.startNode(id).catch((error) => {
         if (!disk.down) throw error;
       });

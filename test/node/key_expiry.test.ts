@@ -1,4 +1,4 @@
-/** Keys whose time has come are deleted by the leader, sooner or later, whatever becomes of the first attempt. */
+/** Tests that the leader eventually deletes expired keys, even if its first attempt fails. */
 import * as assert from 'uvu/assert';
 import { expiryRowKey } from '../../src/kv/expiry.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';

@@ -1,4 +1,7 @@
-/** The largest of everything: commands of the maximum size through replication and restart, the largest values through a snapshot, the largest delete. */
+/**
+ * Tests maximum sizes: the largest commands through replication and restart, the largest values through a
+ * snapshot, and the largest delete.
+ */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';

@@ -1,4 +1,7 @@
-/** Transactions that ask for more than may be looked at, removed, shown or written: refused alike by every node and after every start, with the same words. */
+/**
+ * Tests transactions that exceed the limits on data scanned, deleted, returned or written. Every node rejects
+ * them with the same message, before and after a restart.
+ */
 
 import * as assert from 'uvu/assert';
 import type { TxnRequest } from '../../src/client/types/store_types.ts';
@@ -10,7 +13,7 @@ import { assertSameState } from './state_dump.ts';
 const KEYS = 300;
 const KIB = 1024;
 
-/** What each of the requests is refused with. */
+/** Sends the oversized requests and returns the error for each. */
 async function refusals({ store }: LabNode): Promise<string[]> {
   const asked: TxnRequest<string>[] = [
     { then: [{ type: 'deleteRange', prefix: 'k' }] },
@@ -60,7 +63,7 @@ test('what is too much is refused in the same words by every node, before and af
     const revision = await assertSameState(lab, [1, 2, 3]);
     assert.is(revision, KEYS + 1, 'nothing of them took effect');
 
-    // All come back with cold files and read their logs anew.
+    // Restart all nodes, so that they replay their logs with cold caches.
     for (const id of [1, 2, 3]) await lab.stopNode(id);
     await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
     const second = await lab.leader();
@@ -68,7 +71,7 @@ test('what is too much is refused in the same words by every node, before and af
     assert.is(await assertSameState(lab, [1, 2, 3]), revision);
     assert.equal((await second.node.service.clusterHash()).differing, []);
 
-    // What stays within the bounds takes effect, on all alike, and so it does after another start.
+    // A request within the limits has the same effect on all nodes, including after another restart.
     const { results } = await second.store.txn({ then: [{ type: 'deleteRange', prefix: 'k0' }] });
     assert.is(results[0]?.type === 'delete' && results[0].deleted, 100);
     assert.is(await assertSameState(lab, [1, 2, 3]), revision + 1);

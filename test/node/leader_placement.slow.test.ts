@@ -1,4 +1,7 @@
-/** Leadership goes to the node that is meant to have it, rarely, and without anybody noticing: in virtual time. */
+/**
+ * Tests in virtual time that leadership moves to the preferred node, infrequently and without disrupting
+ * clients.
+ */
 import * as assert from 'uvu/assert';
 import { LeaderPlacement, type LeaderPlacementOptions } from '../../src/node/background/leader_placement.ts';
 import { priorityMetrics } from '../../src/service/member_metrics.ts';
@@ -59,7 +62,10 @@ interface Other {
   readonly uptimeMs?: number;
 }
 
-/** Node 1 leads, with the usual priority; gives whom it hands over to, and when. */
+/**
+ * Runs leader placement with node 1 as leader, at the default priority unless given. Returns the time and
+ * target of each transfer.
+ */
 function transfersOf(others: readonly Other[], ledMs = 40 * SECOND, lookMs = 40 * SECOND, priority = 1) {
   const transfers: [atSeconds: number, to: number][] = [];
   let nowMs = 0;
@@ -108,7 +114,7 @@ test('only a voter that could lead without anybody noticing is handed leadership
       [[30, 3]],
       JSON.stringify(unsound),
     );
-  // Nodes of earlier releases tell no priority, and have the usual one.
+  // Nodes of earlier releases report no priority and get the default.
   assert.equal(transfersOf([{ id: 2 }, { id: 3, priority: 0 }]).transfers, []);
   assert.equal(transfersOf([{ id: 2 }, { id: 3, priority: 0 }], 40 * SECOND, 40 * SECOND, 0).transfers, [
     [30, 2],

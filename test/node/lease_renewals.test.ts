@@ -1,4 +1,4 @@
-/** Keep-alives gathered into few commands. */
+/** Tests that lease keep-alives are batched into few commands. */
 
 import * as assert from 'uvu/assert';
 import { LeaseRenewals } from '../../src/node/calls/lease_renewals.ts';

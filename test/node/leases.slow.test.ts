@@ -1,4 +1,6 @@
-/** Leases on a running cluster: ends, keep-alives through any node, what is asked about them, and the change of leaders. */
+/**
+ * Tests leases on a running cluster: expiry, keep-alives through any node, lease queries and leader changes.
+ */
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';

@@ -1,4 +1,4 @@
-/** Full disks, too much at once, and other ways of asking for more than there is. */
+/** Tests full disks, overload and other forms of resource exhaustion. */
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';

@@ -1,4 +1,7 @@
-/** Data directories that have lost a part as a whole: opening refuses and says which, instead of beginning that part anew (known failures 6 and 11). */
+/**
+ * Tests data directories that are missing an entire component. Opening fails and names the component.
+ * Recreating it empty would silently lose synced data or the node's term and vote.
+ */
 
 import * as assert from 'uvu/assert';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
@@ -12,7 +15,7 @@ import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
-/** A node that has flushed and was stopped. */
+/** Returns a lab whose single node has flushed data and stopped. */
 async function stopped(): Promise<ClusterLab> {
   const lab = await ClusterLab.start(1);
   const { store } = lab.node(1);
@@ -41,7 +44,7 @@ for (const how of ['the directory', 'the files'] as const) {
   });
 }
 
-/** The newest file of the log that holds something. */
+/** Returns the path of the newest non-empty log segment. */
 async function newestSegment(disk: MemoryDisk, path: string): Promise<string> {
   const files = (await disk.list(`${path}/log`)).map((name) => `${path}/log/${name}`).reverse();
   for (const file of files) if ((await disk.readFile(file)).some((byte) => byte !== 0)) return file;

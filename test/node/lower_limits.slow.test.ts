@@ -1,4 +1,7 @@
-/** What was acknowledged stays, whatever the limits are at the next start or on other nodes; what a node's limits forbid is refused to its callers. */
+/**
+ * Tests that acknowledged writes survive lower limits after a restart or on other nodes. A node still rejects
+ * requests from its own callers that exceed its limits.
+ */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
@@ -34,13 +37,13 @@ const LOWEST = {
   minLeaseTtlMs: 3_600_000,
 } satisfies ConfigInput['limits'];
 
-/** Nodes that are started from now on have other limits. */
+/** Sets the limits for nodes started after this call. */
 function setLimits(lab: ClusterLab, limits: ConfigInput['limits']): void {
   const settings: { config: ClusterLab['config'] } = lab;
   settings.config = parseConfig({ ...LAB_CONFIG, limits });
 }
 
-/** Something beyond each of the lowest limits. */
+/** Writes data that exceeds each of the lowest limits. */
 async function fill({ store, node }: LabNode): Promise<void> {
   await store.put('k'.repeat(100), 'v'.repeat(5_000));
   await store.batch(
@@ -67,7 +70,7 @@ async function fill({ store, node }: LabNode): Promise<void> {
   for (let i = 0; i < 5; i++) assert.is((await node.service.write(openSession)).type, 'session');
 }
 
-/** All that the state machine knows besides the keys. */
+/** Returns the state machine's encoded state, excluding the keys. */
 function stateOf({ node }: LabNode): Uint8Array {
   return encodeState(node.parts.storage.stateMachine.captureState());
 }
@@ -79,7 +82,7 @@ async function keysOf({ store }: LabNode): Promise<string[]> {
   return keys;
 }
 
-/** With the lowest limits, or nearly those, after `fill`. */
+/** Asserts that oversized requests are rejected. Call it after `fill`, with limits at or near the lowest. */
 async function assertRefusals(store: Store): Promise<void> {
   const put = (key: string) => ({ type: 'put', key, value: '' }) as const;
   assert.is(await codeOf(store.put('k'.repeat(9), '')), 'KEY_TOO_LARGE');
@@ -112,7 +115,7 @@ test('a start with lower limits takes nothing back, and refuses what goes beyond
     await assertRefusals(store);
     assert.equal(await keysOf(lab.node(1)), keys);
 
-    // The flushed state, too.
+    // The flushed state survives a restart as well.
     await lab.stopNode(1);
     await lab.startNode(1);
     await lab.node(1).node.whenApplied(20_000);

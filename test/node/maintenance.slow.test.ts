@@ -1,4 +1,4 @@
-/** Compaction, hashes, alarms and reads at a time on running clusters. */
+/** Tests compaction, hashes, alarms and point-in-time reads on running clusters. */
 
 import * as assert from 'uvu/assert';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
@@ -53,7 +53,7 @@ test('hashes are equal on nodes whose trees have dropped more or less, and chang
     const asked = await node.service.hash({ revision: 0, compactRevision: 0 });
     assert.is(asked.hash, before.members[0]!.hash!.hash);
 
-    // One node drops at once what may go, the others when they come to it.
+    // One node removes the obsolete versions immediately. The others remove them later.
     const other = servicesOf(lab).find((service) => service !== node.service)!;
     await other.compact({ revision: 305, physical: true });
     const after = await node.service.clusterHash();
@@ -62,7 +62,7 @@ test('hashes are equal on nodes whose trees have dropped more or less, and chang
     const hashes = new Set(after.members.map(({ hash }) => hash?.hash));
     assert.is(hashes.size, 1);
     assert.not(hashes.has(before.members[0]!.hash!.hash), 'less is visible');
-    // Of 40 keys at revision 305 three are deleted; seven more go later.
+    // At revision 305, four of the 40 keys are deleted. Six more deletes follow.
     assert.is(after.members[0]!.hash!.versions, 36 + 6);
 
     assert.is(await codeOf(other.hash({ revision: 304, compactRevision: 0 })), 'COMPACTED');
@@ -120,7 +120,7 @@ test('reads at a time show what was there then', () =>
     const { node, store, ports } = await lab.leader();
     const key = storedKey(bytes('a'));
     await store.put('a', '1');
-    // The store's clock and this one agree to some milliseconds only.
+    // The store's clock may differ from this one by a few milliseconds.
     const firstMs = ports.clock.wallMs() + 50;
     const at = async (atTimeMs: number): Promise<string | undefined> => {
       const request = { key, level: 'linearizable', minRevision: 0, revision: 0, atTimeMs } as const;

@@ -1,4 +1,4 @@
-/** Dead members are replaced by spares, and nothing else is: in virtual time, where minutes cost nothing. */
+/** Tests that spares replace dead members and no others. Virtual time makes the long waits cheap. */
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { memberHealthOf } from '../../src/service/member_metrics.ts';
@@ -6,10 +6,10 @@ import { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 
 const SECOND = 1_000;
-/** Stands for minutes: what is simulated takes its time, too. */
+/** Shorter than the minutes used in production, because simulating time also costs CPU time. */
 const SPAN = 10 * SECOND;
 const REPLACING: ConfigInput = { membership: { replaceAfterMs: 3 * SPAN, newLeaderWaitMs: SPAN } };
-/** Time passes in larger steps. */
+/** Longer ticks speed up the simulation. */
 const RAFT = { tickMs: 50 };
 
 function configuration(world: World) {
@@ -47,7 +47,7 @@ test('a member that stays away is replaced by the spare, is told so when it come
     await store.put('before', '1');
     const spare = await world.addMember('spare');
     const dead = followerOf(world);
-    // Whoever is back in time stays.
+    // A member that returns before the timeout is not replaced.
     world.crash(dead);
     await world.sleep(2 * SPAN);
     await world.startNode(dead);
@@ -66,7 +66,7 @@ test('a member that stays away is replaced by the spare, is told so when it come
     const voters = [1, 2, 3, spare].filter((id) => id !== dead);
     assert.equal(configuration(world), settled(voters));
 
-    // The cluster works with the new member, and only with it: another one may go.
+    // Crash another follower to show that the new member counts toward the quorum.
     world.crash(followerOf(world));
     await store.put('after', '2');
     await world.startNode(dead);
@@ -142,7 +142,7 @@ test('a new leader counts anew, so that a change of leaders never replaces anybo
 test('time in which the leader was stopped is nobody else’s silence', async () => {
   await inWorld(3, async (world) => {
     await world.addMember('spare');
-    // All of them: a host that was suspended.
+    // Pause all nodes, as if their host were suspended.
     const all = world.running().map(({ id }) => id);
     const slow = followerOf(world);
     for (const id of all) world.pause(id);

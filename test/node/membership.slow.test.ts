@@ -1,4 +1,4 @@
-/** A cluster that grows and shrinks while it is being written to, and nodes that catch up by snapshot. */
+/** Tests adding and removing members under write load, and catching up by snapshot. */
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
@@ -53,7 +53,7 @@ test('a cluster grows from one to three and shrinks back to one under load; noth
         }
       }),
     );
-    // A failure below must show itself, not the writers that end with the lab.
+    // Writers fail when the lab stops. Their rejection must not mask a failure below.
     writers.catch(() => undefined);
     for (const id of [2, 3]) {
       await lab.join(await lab.leader());
@@ -72,7 +72,7 @@ test('a cluster grows from one to three and shrinks back to one under load; noth
     await until(() => acknowledged.size > before + 50, 'writes to three nodes');
     await sameStateLater(lab);
 
-    // The founder goes first: leadership has to move.
+    // Remove the initial member first, which forces a leader change.
     for (const id of [1, 2]) {
       await removeMember(lab, id);
       await until(() => lab.node(id).ended.is, `node ${id} to notice its removal`);
@@ -102,7 +102,7 @@ async function removeMember(lab: ClusterLab, id: number): Promise<void> {
       await (await lab.leader()).node.service.memberRemove(id);
       return true;
     } catch (error) {
-      // Removed already, and only the answer was lost with the old leader.
+      // An earlier attempt removed the member, but its response was lost with the old leader.
       if ((error as KvError).code === 'MEMBER_NOT_FOUND') return true;
       if ((error as KvError).retryable) return false;
       throw error;
@@ -134,12 +134,12 @@ test('a node with an empty disk catches up by snapshot when the log no longer ha
     assert.is(learner.node.service.status().role, 'learner');
     await sameState(lab, leader, learner);
 
-    // It goes on from there like any other, and becomes a voter.
+    // After the snapshot, the learner replicates normally and can become a voter.
     await promote(lab, learner.id);
     await leader.store.put('after', 'snapshot');
     assert.is(text(await learner.store.get('after')), 'snapshot');
 
-    // A restart finds what the snapshot brought.
+    // The snapshot's data survives a restart.
     lab.crash(learner.id);
     const again = await lab.startNode(learner.id);
     assert.is(text(await again.store.get('key1')), text(await leader.store.get('key1')));
@@ -165,7 +165,7 @@ test('what can not be done to a membership is refused with its code', async () =
       await codeOf(service.memberAdd({ peerAddress: 'memory:1', clientAddress: 'client:9' })),
       'MEMBER_EXISTS',
     );
-    // Nobody runs at that address: the learner never catches up.
+    // No node listens at this address, so the learner never catches up.
     await service.memberAdd({ peerAddress: 'memory:77', clientAddress: 'client:77' });
     assert.is(await codeOf(service.memberPromote(2)), 'LEARNER_NOT_READY');
     assert.is(await codeOf(service.moveLeader(2)), 'MEMBER_NOT_FOUND');

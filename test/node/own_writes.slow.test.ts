@@ -1,4 +1,7 @@
-/** What a member has answered it shows, also to its weakest reads, and these need nobody else. */
+/**
+ * Tests read-your-writes on one member. Even eventual reads, which need no peer, see the writes that the
+ * member has acknowledged.
+ */
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';

@@ -1,4 +1,7 @@
-/** The store as it was at a moment, from a snapshot and the log entries after it: what a reader of that revision saw, to the write. */
+/**
+ * Tests rebuilding a past state from a snapshot and later log entries. The result must exactly match a read
+ * at that revision.
+ */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { scanPrefix } from '../../src/node/offline/past_entries.ts';
@@ -21,7 +24,7 @@ useVirtualTime();
 
 const config = parseConfig(LAB_CONFIG);
 const ports = testPorts;
-/** Of a memtable of 1 MiB. */
+/** Large relative to the 1 MiB memtable. */
 const LARGE_BYTES = 100 * 1024;
 const LARGE_KEYS = 120;
 type Content = Record<string, string>;
@@ -30,12 +33,12 @@ interface History {
   readonly snapshot: Uint8Array;
   readonly snapshotRevision: number;
   readonly entries: readonly Entry[];
-  /** What readers saw, by revision. */
+  /** The content that a scan returned at each revision. */
   readonly contents: ReadonlyMap<number, Content>;
   readonly lastRevision: number;
 }
 
-/** A store with 60 revisions after its snapshot, many of which share an entry of the log. */
+/** Builds a snapshot followed by dozens of revisions, many of which share a log entry. */
 async function written(): Promise<History> {
   const lab = await ClusterLab.start(1);
   const { store, node } = lab.node(1);

@@ -1,4 +1,6 @@
-/** A process that is stopped for a while and wakes: what it says then must be as fresh as what it promises. */
+/**
+ * Tests that a node resuming from a process pause serves no reads staler than their consistency level allows.
+ */
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
@@ -12,7 +14,7 @@ useVirtualTime();
 
 const SLEEP_MS = 500;
 
-/** undefined: refused. */
+/** Reads the key `x`. Returns undefined if the read fails with a retryable error. */
 async function read(
   store: { get(key: string, options: object): Promise<Uint8Array | undefined> },
   level: string,
@@ -46,7 +48,8 @@ for (const who of ['leader', 'follower'] as const) {
             ),
           'the others to go on',
         );
-        // Asked in the very turn in which it wakes, before and after, again and again while it finds out.
+        // Read just before and after the node resumes, in the same event loop turn, then repeatedly while it
+        // catches up.
         const answers = ['linearizable', 'sequential'].map((level) => read(sleeper.store, level));
         lab.wake(sleeper.id, first);
         for (let i = 0; i < 40; i++) {

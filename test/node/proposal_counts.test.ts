@@ -1,4 +1,4 @@
-/** What metrics tell of proposals: each that fails counts once, and nobody waits who was told. */
+/** Tests proposal metrics: each failure counts once, and a settled proposal no longer counts as pending. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { Proposals } from '../../src/node/replication/proposals.ts';

@@ -1,4 +1,7 @@
-/** Quotas on running clusters: counted by the leader, enforced on every way in, alike on all nodes, and kept over everything that a store goes through. */
+/**
+ * Tests quotas on running clusters. The leader counts usage, every write path enforces the limits, all nodes
+ * agree, and quotas persist through the store's lifecycle.
+ */
 
 import * as assert from 'uvu/assert';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
@@ -139,7 +142,7 @@ test('a count that compaction overtakes, or that nobody waits for any more, is g
     };
     count.run();
     await until(async () => between === undefined, 'the page');
-    // The node's own duties count it at its new revision.
+    // The node's own background task counts the quota at its new revision.
     assert.is((await counted(node.service))[0]!.keys, 3_000);
     assert.is(proposed.length, 0);
   }));

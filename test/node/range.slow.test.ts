@@ -1,4 +1,7 @@
-/** Ranges outside of transactions, on running nodes: at one revision, bounded, and the same as the plainest evaluation of what they ask. */
+/**
+ * Tests range reads outside transactions on running nodes. Results come from one revision, respect the
+ * limits, and match a naive evaluation.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { SortOrder, SortTarget } from '../../src/kv/model/command.ts';

@@ -1,4 +1,7 @@
-/** What the three read levels promise, on a healthy cluster, on a follower that lags, and on a node that is cut off. */
+/**
+ * Tests the guarantees of the three read levels on a healthy cluster, a lagging follower and a partitioned
+ * node.
+ */
 
 import * as assert from 'uvu/assert';
 import { storedKey } from '../../src/kv/model/keyspace.ts';

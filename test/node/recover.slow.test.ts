@@ -1,4 +1,6 @@
-/** A cluster that lost its majority for good goes on as a cluster of one, from the directory of a member that is left. */
+/**
+ * Tests recovery from permanent quorum loss: a surviving member's directory becomes a single-node cluster.
+ */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { createLogAt } from '../../src/node/offline/begin_log.ts';
@@ -30,14 +32,17 @@ interface Left {
   readonly clusterId: string;
 }
 
-/** The disk of a follower of three: a first half that is flushed, a second one that is in the log only. */
+/**
+ * Returns the disk of a follower in a three-node cluster. Half its keys are flushed and the rest are only in
+ * the log.
+ */
 async function survivor(): Promise<Left> {
   const lab = await ClusterLab.start(3);
   const { store, node } = await lab.leader();
   let revision = 0;
   for (let i = 0; i < KEYS; i++) {
     ({ revision } = await store.put(`k${i}`, `${i}`));
-    // It is the node that is asked which flushes.
+    // Only the node that receives the request flushes.
     if (i === KEYS / 2) await lab.node(2).store.upkeep.compact(revision, { physical: true });
   }
   const { clusterId } = node.identity;
@@ -113,7 +118,8 @@ test('a crash at any operation loses nothing: the directory is the old one, or a
   const before = probe.operations;
   await recover(probe);
   const total = probe.operations - before;
-  // Most of it happens beside the old files; the last operations put the new ones in their place.
+  // Most operations build new files next to the old ones. The final operations swap them in, so test each of
+  // those.
   for (let at = 1; at <= total; at += at < total - SWAP_OPERATIONS ? 5 : 1) {
     const disk = whole.disk.fork();
     disk.crashAt(at);

@@ -1,6 +1,7 @@
 /**
- * A removed node that dialed a member before that one, started anew, had applied the removal: its connection was taken, nobody ever dialed it, and it went on canvassing for ever,
- * neither a member nor stopped.
+ * Regression test: a removed node connected to a restarted member that had not yet applied the removal. The
+ * member accepted the connection and no node ever dialed back, so the removed node campaigned forever instead
+ * of stopping.
  */
 
 import * as assert from 'uvu/assert';
@@ -58,7 +59,7 @@ test('a removed node whose connection is older than the removal is told all the 
   const start = (id: 1 | 2 | 3): Promise<KvorumNode> => startNode(id, disks[id - 1]!, members);
   let nodes: KvorumNode[] = await Promise.all([start(1), start(2), start(3)]);
   const { clusterId } = nodes[0]!.identity;
-  // From when the cluster has begun, the third member is no more than its end of the network.
+  // Once the cluster has formed, a bare transport stands in for the third member.
   const third = transportOf(3, clusterId, members);
   try {
     await until(() => nodes.every(({ service }) => service.status().leader !== 0), 'a leader');
@@ -77,7 +78,8 @@ test('a removed node whose connection is older than the removal is told all the 
     for (const node of before) node.halt();
     for (const disk of disks) disk.crash('all', () => 0);
 
-    // Alone it can't know that the removal in its log was committed: the connection is taken.
+    // Without a peer, node 1 cannot know that the removal in its log is committed, so it accepts the
+    // connection.
     nodes.push(await start(1));
     let connected = 0;
     let told = 0;

@@ -1,6 +1,7 @@
 /**
- * Disks that damage what nodes have flushed: reads of it through that node fail with CORRUPT and never give wrong data, all else goes on, and the node mends
- * itself from another one, whatever happens meanwhile (known failure 9).
+ * Tests bit rot in flushed tables, which must not spread or lose data that the majority holds. Reads of
+ * damaged data fail with CORRUPT and never return wrong values. Other operations continue, and the node
+ * repairs itself from a peer despite concurrent faults.
  */
 
 import * as assert from 'uvu/assert';
@@ -18,7 +19,7 @@ useVirtualTime();
 
 const KEYS = 1_500;
 const CONFIG: ConfigInput = {
-  // Every read goes to the disk, where the damage is.
+  // Disable the block cache, so that every read reaches the damaged disk.
   storage: { blockCacheBytes: 0, logRetainBytes: 0 },
   node: { requestTimeoutMs: 10_000 },
 };
@@ -45,14 +46,14 @@ async function tableFiles(lab: ClusterLab, id: number): Promise<string[]> {
   return names.filter((name) => name.endsWith('.kvt')).map((name) => `${directory}/${name}`);
 }
 
-/** Flips a bit of a key's value in the tables of a node, once it was flushed. */
+/** Waits until a key is flushed, then flips a bit of its value in the node's tables. */
 async function rot(lab: ClusterLab, id: number, i: number): Promise<void> {
   const disk = lab.disks.get(id) as MemoryDisk;
   let damaged = 0;
   await until(
     async () => {
       for (const file of await tableFiles(lab, id)) {
-        // Compaction may take a file away between two turns.
+        // Compaction may have deleted the file since it was listed.
         const bytes = await disk.readFile(file).catch(() => new Uint8Array(0));
         const at = Buffer.from(bytes).indexOf(`<value of ${keyOf(i)}>`);
         if (at < 0) continue;
@@ -70,7 +71,7 @@ async function mended(lab: ClusterLab, id: number): Promise<void> {
   assert.is(lab.node(id).ended.is, false, `node ${id} runs: ${lab.node(id).ended.reason?.message}`);
 }
 
-/** Every key as one node sees it. */
+/** Asserts that the node returns the expected value for every key. */
 async function holdsAll(node: LabNode, changed: ReadonlyMap<string, string> = new Map()): Promise<void> {
   const expected = new Map(changed);
   for (let i = 0; i < KEYS; i++) if (!expected.has(keyOf(i))) expected.set(keyOf(i), textOf(i));
@@ -82,7 +83,7 @@ async function holdsAll(node: LabNode, changed: ReadonlyMap<string, string> = ne
   assert.equal([...expected.keys()], [], `nothing is missing at node ${node.id}`);
 }
 
-/** What `kvorum check` says of a node's disk as it is. */
+/** Asserts that `kvorum check` finds no damage on the node's disk. */
 async function soundDisk(lab: ClusterLab, id: number): Promise<void> {
   const report = await checkDirectory(lab.disks.get(id)!.fork(), `node-${id}`, () => undefined);
   assert.equal(report.damages, []);
@@ -148,7 +149,8 @@ for (const role of ['leader', 'follower'] as const) {
     const node = role === 'leader' ? leader : lab.follower(leader);
     await rot(lab, node.id, 7);
     const other = [...lab.nodes.values()].find(({ id }) => id !== node.id)!;
-    // The entry as a whole: what it changed before it met the damage must not be seen alone, nor twice.
+    // The entry must be atomic. Changes made before it hit the damage must be neither partially visible nor
+    // applied twice.
     const changed = new Map([3, 7, 9].map((i) => [keyOf(i), `changed ${i}`]));
     const batch = [...changed].map(([key, value]) => ({ type: 'put' as const, key, value }));
     await until(
@@ -181,7 +183,7 @@ test('a repair outlives the crash of the node that it is made from, and a restar
   await holdsAll(node);
 
   await rot(lab, node.id, 9);
-  // Not waited for: where the damaged node leads, the put is taken after the repair only.
+  // Do not await yet: if the damaged node is the leader, the put succeeds only after the repair.
   const put = persistentPut(lab, keyOf(9), 'nine');
   await until(() => health(node) === 'CORRUPT', 'the damage to be met');
   lab.crash(node.id);
@@ -231,7 +233,7 @@ test('a repair for which there is no room waits for it and does not end the node
   const node = lab.follower(await lab.leader());
   await rot(lab, node.id, 7);
   const disk = lab.disks.get(node.id)!;
-  // There is room for what is fetched, none for putting it in place.
+  // The disk has enough space to download the snapshot, but not to install it.
   let fetched = false;
   let full = false;
   let again = false;

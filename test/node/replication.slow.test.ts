@@ -1,4 +1,4 @@
-/** Three nodes: writes through any of them, leaders that die, disks that lose what was not synced. */
+/** Tests three-node replication: writes through any node, leader crashes, and loss of unsynced data. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

@@ -1,4 +1,4 @@
-/** Requests per second: token buckets for what requests name, on a clock of the test. */
+/** Tests the per-prefix token buckets that limit requests per second, using a fake clock. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -25,7 +25,7 @@ class Lab {
     this.rates = new QuotaRateLimiter(() => this.quotas, clock);
   }
 
-  /** How many of `count` requests are let through. */
+  /** Sends `count` requests and returns how many the limiter admits. */
   passed(count: number, operation: string, request: unknown): number {
     let passed = 0;
     for (let i = 0; i < count; i++) {

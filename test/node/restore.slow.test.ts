@@ -1,4 +1,4 @@
-/** Snapshots that leave a cluster, and new clusters from them. */
+/** Tests exporting snapshots and restoring new clusters from them. */
 import { createHash } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
@@ -70,7 +70,10 @@ function startOn(disk: MemoryDisk, path: string, network: MemoryNetwork): Promis
   });
 }
 
-/** The store of a cluster of three, with some history, and one session open; its revision. */
+/**
+ * Takes snapshots of a three-node cluster that has some history and one open session. Also returns its
+ * revision.
+ */
 async function backup(): Promise<{ plain: Buffer; padded: Buffer; revision: number; clusterId: string }> {
   const lab = await ClusterLab.start(3);
   try {

@@ -1,6 +1,7 @@
 /**
- * Another program fills the disk of a node before any of its operations, and gives the room back a while later. Whatever was being written (the log, a table, a manifest, a snapshot),
- * the node does not end: it refuses writes, answers reads, and goes on when there is room.
+ * Simulates another program that fills a node's disk before an arbitrary disk operation and frees the space
+ * later. The node must survive, whether it was writing the log, a table, a manifest or a snapshot. It rejects
+ * writes, serves reads, and resumes once space is free.
  */
 
 import * as assert from 'uvu/assert';
@@ -31,7 +32,7 @@ const CONFIG = {
   node: { historyRevisions: 8 },
 } satisfies ConfigInput;
 
-/** Writes until it is taken; gives how often it was refused for want of room. */
+/** Retries a put until it succeeds. Returns the number of rejected attempts. */
 async function putPatiently(node: LabNode, key: string, value: string): Promise<number> {
   for (let refused = 0; ; refused++) {
     try {

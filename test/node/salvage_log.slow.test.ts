@@ -1,4 +1,7 @@
-/** A store of one node whose log is damaged: on request it goes on with what its tree holds and what can still be read of the log, and no crash on the way costs more. */
+/**
+ * Tests salvaging a single node with a damaged log. The store keeps its tree and the readable part of the
+ * log. A crash during the salvage loses no further data.
+ */
 
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
@@ -20,7 +23,7 @@ const KIB = 1024;
 const KEYS = 40;
 const CONFIG = { storage: { segmentSizeBytes: 256 * KIB, preallocateBytes: 16 * KIB } };
 
-/** A store that was stopped: a first half that is flushed, a second one that is in the log only. */
+/** Returns the disk of a stopped store. Half its keys are flushed and the rest are only in the log. */
 async function stopped(): Promise<MemoryDisk> {
   const lab = await ClusterLab.start(1, CONFIG);
   const { store } = lab.node(1);
@@ -36,7 +39,10 @@ function salvage(disk: MemoryDisk): Promise<SalvageResult> {
   return salvageLog({ disk, path: 'node-1', ports: new VirtualPorts(), config: parseConfig(CONFIG).storage });
 }
 
-/** How many of the keys are there, from the first one on, after the node has started; no key may be there beyond a gap. */
+/**
+ * Starts the node and counts the surviving keys. Asserts that they form a gap-free prefix of the keys
+ * written.
+ */
 async function keysIn(disk: MemoryDisk): Promise<number> {
   const lab = ClusterLab.create(1, CONFIG, 1);
   lab.disks.set(1, disk);

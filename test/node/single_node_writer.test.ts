@@ -1,4 +1,7 @@
-/** Writes and reads of a node that is its whole cluster, carried out within the call: same answers, same order, same promises as the ordinary way. */
+/**
+ * Tests the synchronous fast path for reads and writes on a single-node cluster. Results, ordering and
+ * guarantees must match the regular path.
+ */
 
 import * as assert from 'uvu/assert';
 import { createStore } from '../../src/client/store.ts';
@@ -119,7 +122,8 @@ test('revisions follow the order of the calls, whichever way each of them goes',
   const first = node.service.status().revision;
   const calls: Promise<{ revision: number }>[] = [];
   for (let i = 0; i < 500; i++) {
-    // Every 50th does not fit the short way, every 64th gives way to I/O: what comes behind them must not overtake.
+    // Every 50th write is too large for the fast path, and every 64th yields to I/O. Later writes must not
+    // overtake them.
     calls.push(store.put(`k${i % 100}`, i % 50 === 49 ? large : `v${i}`));
     if (i % 7 === 0) calls.push(store.delete(`k${i % 100}`));
     if (i % 30 === 0) await calls.at(-1);
@@ -146,7 +150,7 @@ test('what was acknowledged survives the end of the process, through flushes and
   for (let i = 0; i < 4000; i++) await store.put(`k${i}`, `${value}${i}`);
   await store.delete('k17');
   const { revision } = node.service.status();
-  // Not synced, but with the operating system.
+  // The writes are not synced, but they are in the OS page cache.
   node.halt();
   disk.crash('none', Math.random);
   const again = await start(disk);
@@ -217,7 +221,7 @@ test('batches of any size: one revision, a key stands in them once, and their me
       value,
     }));
     const done = store.batch(operations);
-    // The largest does not fit the short way.
+    // The last batch is too large for the fast path.
     assert.is(node.service.status().revision, before + round + (count < 300 ? 1 : 0));
     value.fill(99);
     assert.is((await done).revision, before + round + 1);
@@ -266,7 +270,8 @@ test('a watch sees what is written within calls, and a learner that joins gets i
     seen,
     Array.from({ length: 300 }, (_, i) => String(i)),
   );
-  // With another member the node is not alone any more: its log must be able to give the entries that it did not keep in memory.
+  // Adding a member ends single-node mode. The log must now serve entries that the node did not keep in
+  // memory.
   await node.service.memberAdd({ peerAddress: 'other:1', clientAddress: 'other:2' });
   await store.put('w', 'after');
   await until(async () => text(await store.get('w')) === 'after', 'the write beside a learner');
@@ -327,7 +332,7 @@ test('an entry whose reads must come from the disk is applied when they are ther
   assert.is(apply(3), undefined, 'the tree is asked for the version before');
   const waiting = proposals.resultOf(3, 1, 10, Number.POSITIVE_INFINITY);
   assert.equal([applier.idle, stateMachine.revision, proposals.pending], [false, 3, true]);
-  // The caller's memory is free for the next entry.
+  // The caller may reuse its buffer for the next entry.
   single.bytes.fill(0);
   assert.equal(await waiting, { type: 'put', revision: 4, previous: undefined });
   await until(async () => applier.idle, 'the applier to come to rest');

@@ -1,11 +1,11 @@
 /**
- * Ports of one node whose timers can be frozen, as if its process had been stopped (SIGSTOP): nothing it asked for runs until it wakes.
- * Can also be hurried: what would happen after seconds happens after milliseconds.
+ * Ports for one node whose timers can be paused, as with SIGSTOP: no callback runs until the node resumes.
+ * Timers can also be sped up, turning seconds into milliseconds.
  */
 import type { Ports, TimerHandle, Timers } from '../../src/ports.ts';
 import { testPorts } from '../virtual_time.ts';
 
-/** Ticks of Raft stay what they are. */
+/** Shorter delays are not sped up, which leaves Raft ticks unchanged. */
 const HURRY_FROM_MS = 100;
 
 export class SleepyPorts implements Ports {
@@ -13,10 +13,13 @@ export class SleepyPorts implements Ports {
   readonly random = testPorts.random;
   readonly timers: Timers;
   #asleep = false;
-  /** What came due while asleep, in order. Intervals come due once, as a process's do. */
+  /**
+   * Callbacks that became due during the pause, in order. Each interval fires only once, as in a real
+   * process.
+   */
   readonly #due = new Set<() => void>();
 
-  /** @param hurry intervals above HURRY_FROM_MS are divided by this. */
+  /** @param hurry divisor for delays of at least `HURRY_FROM_MS` */
   constructor(hurry = 1) {
     const { timers } = testPorts;
     const hurried = (ms: number): number => (ms < HURRY_FROM_MS ? ms : Math.max(1, ms / hurry));

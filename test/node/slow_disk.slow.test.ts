@@ -1,4 +1,7 @@
-/** Slow and stuck disks, peers that do not take what they are sent: the others go on, and nothing grows without bound. */
+/**
+ * Tests slow disks, stalled disks and peers that stop reading. The other nodes make progress, and memory use
+ * stays bounded.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -11,7 +14,7 @@ import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
-/** A disk whose operations wait while `stuck` is set. */
+/** Returns a disk whose operations, except reads, block between `stick` and `release`. */
 function stickyDisk(): { disk: MemoryDisk; stick(): void; release(): void } {
   let gate: Promise<void> | undefined;
   let open: () => void = () => undefined;
@@ -90,10 +93,12 @@ test('writes without end to a leader whose followers take nothing fill no memory
       if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve));
     }
     await until(() => pending === 0, 'every write to be answered', WAIT_MS);
-    // How many are told so depends on when the leader notices that nobody follows: then they are refused for that.
+    // The number of OVERLOADED errors depends on when the leader detects that it has lost its quorum. Later
+    // writes fail for that reason instead.
     assert.ok((codes.get('OVERLOADED') ?? 0) > 0, JSON.stringify([...codes]));
     assert.is(codes.get('other'), undefined);
-    // Here 4 MiB; once another leads, also what the connection to it may hold: 64 MiB.
+    // This node queues up to 4 MiB. After a leader change, the connection to the new leader may buffer
+    // another 64 MiB.
     assert.ok(mostPending < 1_200, `${mostPending} writes of 64 KiB were waiting at once`);
     const grown = process.memoryUsage().arrayBuffers + process.memoryUsage().external - before;
     assert.ok(grown < 500 * MIB, `${Math.round(grown / MIB)} MiB more`);
@@ -132,8 +137,8 @@ test('a follower that takes nothing does not make the leader grow: not by its qu
     const before = memory();
     for (let i = 0; i < 1_200; i++) await leader.store.put(`k${i % 4}`, value);
     const grown = memory() - before;
-    // The disks are in memory too: what is written and not cut counts.
-    // Two logs that wait for the follower may hold all of it for a while; a queue towards the follower may not hold it once more.
+    // The disks are in memory, so untruncated log data counts too. Two logs may temporarily retain all of it
+    // for the follower, but the send queue must not hold another copy.
     assert.ok(grown < 700 * MIB, `300 MiB were written, memory grew by ${Math.round(grown / MIB)} MiB`);
     lab.network.heal();
     await until(

@@ -1,4 +1,7 @@
-/** A store that uses up its disk by itself: its history never fills it, and deletes lead out at every size of value. */
+/**
+ * Tests a store that fills its own disk. History alone never keeps the disk full, and deletes recover space
+ * for any value size.
+ */
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
@@ -11,7 +14,7 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 const DISK_BYTES = 24 * MIB;
 const HURRY = 20;
-/** Everything by default but what the disk has to fit: the store fits it by itself. */
+/** Use the default sizes, which are too large for this disk. The store must scale them down itself. */
 const CONFIG: ConfigInput = {
   storage: { memtableSizeBytes: 64 * MIB, segmentSizeBytes: 64 * MIB, preallocateBytes: 8 * MIB },
 };
@@ -22,7 +25,7 @@ async function start(): Promise<{ lab: ClusterLab; node: LabNode; disk: MemoryDi
   return { lab, node: lab.node(1), disk };
 }
 
-/** False: there was no room. */
+/** Returns false if the call fails with NO_SPACE. */
 async function isTaken(call: Promise<unknown>): Promise<boolean> {
   try {
     await call;
@@ -79,7 +82,7 @@ for (const [valueBytes, keepEvery] of [
         await Promise.all(batch.map(remove));
       }
       await until(() => isTaken(store.put('after', value)), 'writes to go on', WAIT_MS);
-      // History may take a third of what is free.
+      // History may use a third of the free space.
       const leftBytes = keepEvery === 0 ? fullBytes / 2 : (2 * fullBytes) / 3;
       await until(() => disk.usedBytes() < leftBytes, `the room to come back, from ${fullBytes} B`, WAIT_MS);
       if (keepEvery > 0) assert.is((await store.get('key-3'))?.length, valueBytes);

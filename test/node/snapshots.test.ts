@@ -1,4 +1,4 @@
-/** What becomes of a snapshot's chunks that come while the store is busy with something else. */
+/** Tests how snapshot chunks are handled when they arrive while the store is busy. */
 import * as assert from 'uvu/assert';
 import type { Applier } from '../../src/node/replication/applier.ts';
 import { Snapshots, type SnapshotsOptions } from '../../src/node/replication/snapshots.ts';
@@ -14,7 +14,10 @@ const CONFIGURATION: Configuration = {
   lastId: 1,
 };
 
-/** Answers that Raft was given to chunks, and a repair that goes on until it is let end. */
+/**
+ * Creates a fixture that records the chunk acknowledgements passed to Raft. Its repair blocks until the test
+ * ends it.
+ */
 function createTrial() {
   const ports = new SteppedPorts();
   const answers: [index: number, nextOffset: number][] = [];

@@ -1,6 +1,7 @@
 /**
- * A member whose directory was emptied, or copied back from a backup, must not take part any more: it has forgotten votes and entries, and acknowledged writes would be lost with them. A member
- * that has kept everything must always be let in.
+ * Tests that a member whose directory was wiped or restored from a backup cannot rejoin. It has lost votes
+ * and entries, so admitting it could lose acknowledged writes. A member with intact state must always be
+ * admitted.
  */
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
@@ -29,7 +30,7 @@ function stopAll(lab: ClusterLab): Promise<unknown> {
   return Promise.all([...lab.nodes.keys()].map((id) => lab.stopNode(id)));
 }
 
-/** How a life of a node ends that must not last: it does not start, or ends by itself. */
+/** Starts a node that is expected to fail. Returns its startup error, or the reason it shut itself down. */
 async function endOf(lab: ClusterLab, id: number): Promise<KvError | undefined> {
   const starting = lab.startNode(id);
   if ((await codeOf(starting)) !== 'fine') return failureOf(starting);
@@ -39,7 +40,7 @@ async function endOf(lab: ClusterLab, id: number): Promise<KvError | undefined> 
   return ended.reason;
 }
 
-/** The node must say how it gets in again. */
+/** Asserts that the node fails with MEMBER_STATE_LOST and explains how to rejoin. */
 async function isRefused(lab: ClusterLab, id: number): Promise<void> {
   const reason = await endOf(lab, id);
   assert.is(reason?.code, 'MEMBER_STATE_LOST', reason?.message);
@@ -47,7 +48,7 @@ async function isRefused(lab: ClusterLab, id: number): Promise<void> {
   assert.match(reason!.message, /--join/);
 }
 
-/** Copies of what is on the disks of stopped or running nodes. */
+/** Returns a copy of the disk of a stopped or running node. */
 function copyOf(lab: ClusterLab, id: number): MemoryDisk {
   return lab.disks.get(id)!.fork();
 }
@@ -112,12 +113,12 @@ test('a directory copied back from before the last start is refused, after a res
   lab.disks.set(2, old);
   await lab.startNode(3);
   await isRefused(lab, 2);
-  // The only one that is there now may never have heard of the later start: what was found out counts.
+  // The only remaining peer may not know about the node's later start, so the earlier rejection must persist.
   await lab.stopNode(3);
   assert.match((await failureOf(lab.startNode(2))).message, /copied back from a backup/);
 });
 
-/** A copy of a running follower's disk, from before an entry that it then acknowledged. */
+/** Copies a running follower's disk, then has the follower acknowledge an entry that the copy lacks. */
 async function copyOfFollower(lab: ClusterLab): Promise<{ id: number; old: MemoryDisk }> {
   const leader = await lab.leader();
   const { id } = lab.follower(leader);

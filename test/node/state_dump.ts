@@ -1,11 +1,14 @@
-/** What a node holds, for comparing nodes: every live key, and every event since the oldest revision that is kept. */
+/**
+ * Dumps a node's data to compare it across nodes: all live keys, and all events since the oldest retained
+ * revision.
+ */
 import * as assert from 'uvu/assert';
 import { text } from '../bytes.ts';
 import { until } from '../waiting.ts';
 import type { ClusterLab, LabNode } from './cluster_lab.ts';
 import { WAIT_MS } from './cluster_lab.ts';
 
-/** Live keys as of now with all that is known about them. Values are shortened. */
+/** Returns the current live keys with their metadata and truncated values. */
 export async function liveKeys({ store }: LabNode): Promise<string[]> {
   const rows: string[] = [];
   for await (const entry of store.scan({ level: 'eventual' })) {
@@ -18,7 +21,7 @@ export async function liveKeys({ store }: LabNode): Promise<string[]> {
   return rows;
 }
 
-/** Every event from `fromRevision` up to `toRevision`, as this node tells it. */
+/** Returns the node's watch events from `fromRevision` through `toRevision`. */
 async function eventsOf({ store }: LabNode, fromRevision: number, toRevision: number): Promise<string[]> {
   const rows: string[] = [];
   if (toRevision < fromRevision) return rows;
@@ -32,7 +35,7 @@ async function eventsOf({ store }: LabNode, fromRevision: number, toRevision: nu
   return rows;
 }
 
-/** Waits until the nodes have applied the same, and compares all they hold. Gives the revision. */
+/** Waits until the nodes reach the same applied index, then compares all their data. Returns the revision. */
 export async function assertSameState(lab: ClusterLab, ids: readonly number[]): Promise<number> {
   const statuses = () => ids.map((id) => lab.node(id).node.service.status());
   await until(

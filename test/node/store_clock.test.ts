@@ -1,10 +1,10 @@
-/** The store's time: monotonic clocks carried from leader to leader, whatever wall clocks show. */
+/** Tests the store clock, which carries monotonic time from leader to leader regardless of wall clocks. */
 
 import * as assert from 'uvu/assert';
 import { SLEW, StoreClock } from '../../src/node/replication/store_clock.ts';
 import { test } from '../suite.ts';
 
-/** A machine with clocks that a test moves. */
+/** A fake host whose clocks the test advances. */
 class Machine {
   wall = 1_000_000;
   monotonic: number;
@@ -24,7 +24,7 @@ class Machine {
   }
 }
 
-/** As a leader with duties does it. */
+/** Advances time by `ms` and adjusts the clock every 200 ms, like a leader's periodic task. */
 function lead(machine: Machine, ms: number, tell?: (timeMs: number) => void): void {
   for (let at = 0; at < ms; at += 200) {
     machine.pass(200);
@@ -111,7 +111,7 @@ test('the next leader goes on where the last one was, although its own clock is 
   leader.clock.nowMs();
   let told = 0;
   lead(leader, 10_000, (timeMs) => {
-    // Every third takes its time.
+    // Every third time update is delayed.
     next.pass(200);
     if (told++ % 3 === 0) next.clock.onLeaderTime(timeMs - 150, 1);
     else next.clock.onLeaderTime(timeMs - 2, 1);

@@ -1,6 +1,6 @@
 /**
- * A disk that refuses reads of tables: whatever needs the bytes fails with CORRUPT that names the place and keeps what the disk said, all else goes on, and nothing is
- * logged that could not be applied.
+ * Tests I/O errors on table reads. Operations that need the data fail with a CORRUPT error that includes the
+ * location and the disk error. Other operations continue, and the node logs no command that it cannot apply.
  */
 
 import * as assert from 'uvu/assert';
@@ -26,12 +26,12 @@ const CONFIG: ConfigInput = {
 const keyOf = (i: number): string => `key-${String(i).padStart(4, '0')}`;
 const contentOf = (i: number): string => `<value of ${keyOf(i)}>`.padEnd(4 * KIB, '.');
 
-/** A cluster whose tables hold all keys. */
+/** Starts a cluster with all keys flushed to tables. */
 async function filled(count: number, config = CONFIG): Promise<ClusterLab> {
   const lab = await ClusterLab.start(count, config);
   const { store } = await lab.leader();
   for (let i = 0; i < KEYS; i++) await store.put(keyOf(i), contentOf(i));
-  // Moves the last of them into a table as well.
+  // The padding forces the last keys to be flushed too.
   for (let i = 0; i < 30; i++) await store.put(`pad-${i}`, 'p'.repeat(40 * KIB));
   await until(
     async () =>
@@ -75,13 +75,13 @@ function assertUnreadable(failure: KvError | undefined, what: string): void {
   assert.instance(failure.cause, DiskError, what);
 }
 
-/** Makes reads of tables fail from the nth one on, for as long as `failing`. */
+/** Injects I/O errors into table reads, starting at the nth read, while `during` runs. */
 class Refusal {
   reads = 0;
   #from = Number.POSITIVE_INFINITY;
   readonly #disk: MemoryDisk;
 
-  /** @param slow every read takes so long that the tables count as cold: reads go through the thread pool. */
+  /** @param slow delays each read until the tables count as cold, so that reads use the thread pool */
   constructor(disk: MemoryDisk, slow: boolean) {
     this.#disk = disk;
     disk.observer = {
@@ -93,7 +93,7 @@ class Refusal {
     };
   }
 
-  /** Reads that a call needs. */
+  /** Runs a call and returns how many table reads it made. */
   async needed(call: () => Promise<unknown>): Promise<number> {
     const before = this.reads;
     await call();
@@ -269,7 +269,7 @@ test('writes of a lone node keep their order, though one of them waits for what 
   const lab = await filled(1, { ...CONFIG, storage: { ...CONFIG.storage, durability: 'os' } });
   try {
     const { store } = await lab.leader();
-    // Reads that take long are no longer made within the call.
+    // Slow reads make the store switch from synchronous to asynchronous reads.
     lab.disks.get(1)!.observer = { read: () => busyFor(SLOW_READ_MS) };
     const order = ['in memory 1', keyOf(3), 'in memory 2', keyOf(50), 'in memory 3', 'in memory 4', keyOf(3)];
     for (let round = 0; round < 3; round++) {

@@ -1,4 +1,7 @@
-/** Those who wait for a write or a read are answered, whatever becomes of it: each test is named after who was forgotten. */
+/**
+ * Tests that every pending write and read gets a response, whatever its outcome. Each test names a case that
+ * once left a caller waiting.
+ */
 
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
@@ -40,7 +43,7 @@ test('a write whose entry was replaced by a later one of the same node is told, 
   const writes = proposals(log);
   const lost = outcome(writes.add(new Uint8Array(600), 1e9));
   writes.flush(0);
-  // Deposed, its entries truncated, elected again: the next write gets the same index.
+  // The leader steps down, has its entries truncated and is re-elected, so the next write reuses the index.
   log.term = 3;
   log.index = 10;
   const next = outcome(writes.add(new Uint8Array(300), 1e9));
@@ -85,7 +88,7 @@ test('a read whose rounds are lost one after the other ends at its own deadline'
       (error: KvError) => answered.push(`${name} ${error.code} at ${nowMs}`),
     );
   };
-  // A new reader in every round: the lost rounds join theirs.
+  // Start a new read in every round. Reads from lost rounds are merged into the new round.
   for (; nowMs <= 1_200; nowMs += 50) {
     ask(`asked at ${nowMs}`);
     reads.poll();
@@ -167,7 +170,7 @@ test('a node stops in the middle of an installation without a failure, and goes 
     }, 'the log to be cut');
     for (let i = 0; i < 12; i++) {
       const { node, ended } = await lab.startNode(id);
-      // Each time a little further on.
+      // Stop the node slightly later in each iteration.
       for (let turn = 0; turn < i * 6; turn++) await new Promise((resolve) => setImmediate(resolve));
       await lab.stopNode(id);
       assert.is(ended.is, false, `${ended.reason?.message}`);

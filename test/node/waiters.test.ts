@@ -1,4 +1,4 @@
-/** Calls that wait for something at a node. */
+/** Tests calls that wait for a condition on a node. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { Waiters } from '../../src/node/waiters.ts';

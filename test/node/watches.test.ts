@@ -1,4 +1,4 @@
-/** The reading of history for watchers, while the content of the node is being replaced. */
+/** Tests history reads for watchers while the node's data is being replaced. */
 
 import * as assert from 'uvu/assert';
 import { type Config, parseConfig } from '../../src/config.ts';
@@ -10,12 +10,12 @@ import { turns } from '../waiting.ts';
 
 const config: Config = parseConfig({});
 
-/** A store with watches, whose reads of history wait to be let go. */
+/** A store with watches whose history reads block until the test releases them. */
 class Lab {
   readonly store = new Store();
   readonly seen: number[] = [];
   readonly watches: Watches;
-  /** Reads of history that wait. */
+  /** Callbacks that release the blocked history reads. */
   readonly reads: (() => void)[] = [];
   whole: Promise<void> | undefined;
   failure: unknown;
@@ -76,7 +76,7 @@ test('history that is read while the content is replaced is read again: nothing 
   const wanted = [revision - 2, revision - 1, revision];
   lab.watch(wanted[0]!);
   const read = await lab.readBegun();
-  // The tree is being filled again: what is read now is not there.
+  // Simulate a tree restore in progress: a read now finds no data.
   const { chains } = lab.store.engine;
   const content = chains.splice(0);
   lab.watches.beforeRestore();

@@ -1,11 +1,14 @@
-/** The list of metrics and its text: what may be added, how values, labels and histograms are shown, and that one bad metric costs no other. */
+/**
+ * Tests the metrics registry and its text format: registration rules, rendering of values, labels and
+ * histograms, and isolation of a failing metric.
+ */
 import * as assert from 'uvu/assert';
 import { exponentialBounds, Histogram, SYNC_BOUNDS } from '../../src/observability/metrics/instruments.ts';
 import { MetricsRegistry } from '../../src/observability/metrics/registry.ts';
 import { prometheusText } from '../../src/observability/metrics/text_format.ts';
 import { test } from '../suite.ts';
 
-/** Without what the registry counts of itself. */
+/** Returns the Prometheus text without the registry's own error counter. */
 function textOf(registry: MetricsRegistry): string {
   const own = 'kvorum_metrics_unreadable_total';
   return prometheusText(registry.collect().filter(({ name }) => name !== own));

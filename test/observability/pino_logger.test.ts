@@ -1,4 +1,4 @@
-/** The log's two forms: JSON for programs, text for people. */
+/** Tests the two log formats: JSON and human-readable text. */
 import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -7,7 +7,7 @@ import { test } from '../suite.ts';
 
 const ESCAPE = '\u001b';
 
-/** The lines that `log` makes. */
+/** Runs `log` and returns the lines that it writes. */
 function linesOf(
   options: LogOptions & { readonly isTTY?: boolean },
   log: (logger: ReturnType<typeof pinoLogger>) => void,
@@ -49,7 +49,7 @@ test("users' text cannot drive a terminal or look like a line of its own", () =>
     logger.error(evil, { key: evil, plain: 'word', empty: '', list: [evil] }),
   );
   assert.is(more.length, 0);
-  // Colours are ours.
+  // Strip the logger's own colour codes.
   const text = ['33', '31', '90', '0'].reduce(
     (left, code) => left.replaceAll(`${ESCAPE}[${code}m`, ''),
     line,

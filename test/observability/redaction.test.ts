@@ -1,4 +1,4 @@
-/** What the log hides, and what it leaves alone. */
+/** Tests which values the log redacts and which it keeps. */
 import * as assert from 'uvu/assert';
 import { redactText, redactValue } from '../../src/observability/redaction.ts';
 import { test } from '../suite.ts';

@@ -1,4 +1,4 @@
-/** Which trace contexts a request may bring along. */
+/** Tests validation of the trace context in a request. */
 import * as assert from 'uvu/assert';
 import { sampledContext } from '../../src/observability/tracing/trace_context.ts';
 import { test } from '../suite.ts';

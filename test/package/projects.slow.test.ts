@@ -1,6 +1,7 @@
 /**
- * The packed package in the projects that users have: ES modules, CommonJS, TypeScript with each way to resolve modules, esbuild, webpack, Jest. Each writes past a flush, and reads after
- * reopening.
+ * Tests the packed npm package in typical user projects: ES modules, CommonJS, TypeScript with each module
+ * resolution mode, esbuild, webpack and Jest. Each writes enough to trigger a flush, reopens the store and
+ * reads.
  */
 import { execFile } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -15,7 +16,7 @@ const root = join(dirname(fileURLToPath(import.meta.url)), '..', '..', '..');
 const project = join(temporaryDirectory(), 'project');
 const LIMIT_MS = 180_000;
 
-/** What npm tells scripts of ours must not tell those of the project. */
+/** Keep the variables that npm sets for our scripts out of the test project's environment. */
 const env = Object.fromEntries(
   Object.entries(process.env).filter(
     ([name]) => !/^npm_(package|lifecycle|command|execpath)|^NODE_V8_COVERAGE$/.test(name),
@@ -39,7 +40,7 @@ function file(name: string, content: string): void {
   writeFileSync(join(project, name), content);
 }
 
-/** Writes 4 MB, four times what a memtable takes, closes, and reads all of it again. */
+/** Script that writes 4 MB (four memtables), reopens the store, counts the keys and reads one back. */
 const WORK = `
   const path = mkdtempSync(join(tmpdir(), 'kvorum-project-'));
   const options = { path, config: { storage: { memtableSizeBytes: 1 << 20, durability: 'os' } } } as const;
@@ -109,7 +110,7 @@ test('TypeScript with each way to resolve modules', async () => {
     file(`tsconfig.${module}.json`, JSON.stringify({ compilerOptions: options, files: ['typed.ts'] }));
     await tool('tsc', '-p', `tsconfig.${module}.json`);
   }
-  // The project has no "type": both are CommonJS.
+  // The project's package.json has no "type", so both outputs are CommonJS.
   for (const module of ['commonjs', 'node16'])
     assert.is(await run(process.execPath, [`out/${module}/typed.js`, 'run']), SAID, module);
 });

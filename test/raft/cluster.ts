@@ -1,8 +1,9 @@
 /**
- * A cluster of Raft cores in one process, for tests: disks, network and time are objects that the test moves by hand.
+ * A cluster of Raft cores in one process. The test drives its disks, network and time manually.
  *
- * A node's Readys wait in `unsynced` until `sync` makes them durable, oldest first; a crash forgets those that are left. Messages lie in `network` until
- * they are delivered. Every Ready goes past the invariants. The state machine is a running hash over the commands applied.
+ * A node's Readys queue in `unsynced` until `sync` persists them, oldest first. A crash discards the rest.
+ * Messages queue in `network` until they are delivered. Every Ready is checked against the invariants. The
+ * state machine is a running hash of the applied commands.
  */
 import * as assert from 'uvu/assert';
 import { decodeConfiguration, EMPTY_CONFIGURATION } from '../../src/raft/configuration.ts';
@@ -27,9 +28,9 @@ import { SeededRandom } from './random.ts';
 export interface ClusterOptions {
   readonly seed?: number;
   readonly raft?: Partial<RaftOptions>;
-  /** Readys are durable at once. Default true. */
+  /** Persists each Ready immediately. Defaults to true. */
   readonly autoSync?: boolean;
-  /** The log port shows entries as soon as they are handed out, not only when they are durable. */
+  /** Makes entries visible in the log as soon as a Ready emits them, before they are durable. */
   readonly eagerLog?: boolean;
 }
 
@@ -68,14 +69,14 @@ export class ClusterNode {
   readonly cluster: Cluster;
   readonly initial: Configuration;
   disk: Disk = { hardState: { term: 0, vote: 0, commit: 0 }, log: new MemoryLog(), snapshot: undefined };
-  /** Everything handed out, durable or not. */
+  /** All entries emitted in Readys, including those not yet durable. */
   visible = new MemoryLog();
   unsynced: Ready[] = [];
   machine: Machine;
   raft: Raft;
   up = true;
   snapshotWanted = 0;
-  /** Context -> index; 0 for "ask again". */
+  /** Maps each read context to its read index. 0 means that the read must be retried. */
   readonly reads = new Map<number, number>();
   readonly #asked = new Map<number, number>();
   #partial: { index: number; bytes: Uint8Array } = { index: 0, bytes: new Uint8Array(0) };
@@ -166,7 +167,7 @@ export class ClusterNode {
     return true;
   }
 
-  /** Takes Readys until there are none. */
+  /** Processes Readys until none is left. */
   pump(): void {
     for (let i = 0; this.up && this.raft.hasReady(); i++) {
       assert.ok(i < 10_000, 'Readys do not end');
@@ -229,7 +230,7 @@ export class ClusterNode {
     }
   }
 
-  /** Makes the oldest `count` Readys durable, and does what waits for that. */
+  /** Persists the oldest `count` Readys, then sends their deferred messages and notifies Raft. */
   sync(count = Number.POSITIVE_INFINITY): void {
     for (let i = 0; i < count && this.up && this.unsynced.length > 0; i++) {
       const ready = this.unsynced.shift()!;
@@ -273,7 +274,10 @@ export class ClusterNode {
     this.raft.snapshotInstalled(snapshot);
   }
 
-  /** Writes a snapshot of the state machine, and cuts the log up to `keep` entries before it. */
+  /**
+   * Snapshots the state machine and compacts the log, retaining the last `keep` entries that the snapshot
+   * covers.
+   */
   takeSnapshot(keep = 0): void {
     const { index, hash, configuration } = this.machine;
     const term = this.visible.term(index);
@@ -292,7 +296,7 @@ export class Cluster {
   readonly nodes = new Map<NodeId, ClusterNode>();
   readonly invariants = new Invariants();
   network: Message[] = [];
-  /** Directed links that lose everything. */
+  /** Directed links that drop all messages. */
   readonly cut = new Set<string>();
   /** Called for every message sent. */
   onSend: (message: Message) => void = () => undefined;
@@ -304,7 +308,7 @@ export class Cluster {
     for (const { id } of configuration.members) this.add(id, configuration);
   }
 
-  /** A node that will be a member. It starts empty, unless it is one of the first. */
+  /** Creates a node. Only initial members start with a non-empty configuration. */
   add(id: NodeId, configuration = EMPTY_CONFIGURATION): ClusterNode {
     const node = new ClusterNode(this, id, configuration);
     this.nodes.set(id, node);
@@ -321,7 +325,7 @@ export class Cluster {
     return [...this.nodes.values()];
   }
 
-  /** Nodes that are added come up when the configuration that names them is decided. */
+  /** Starts new members once the configuration that includes them is committed. */
   configurationApplied(configuration: Configuration): void {
     for (const { id } of configuration.members) if (!this.nodes.has(id)) this.add(id);
   }
@@ -361,7 +365,7 @@ export class Cluster {
     if (node?.up && !this.isCut(message.from, message.to)) node.step(message);
   }
 
-  /** Delivers, in order, until nothing is under way. `accept` false loses a message. */
+  /** Delivers messages in order until none is in flight. Drops a message if `accept` returns false. */
   deliver(accept: (message: Message) => boolean = () => true): void {
     for (let i = 0; this.network.length > 0; i++) {
       assert.ok(i < 200_000, 'messages do not end');
@@ -370,7 +374,7 @@ export class Cluster {
     }
   }
 
-  /** Ticks everybody and delivers everything, `count` times. */
+  /** Ticks all running nodes and delivers all messages, `count` times. */
   run(count: number, accept?: (message: Message) => boolean): void {
     for (let i = 0; i < count; i++) {
       for (const node of this.all) if (node.up) node.tick();
@@ -388,7 +392,7 @@ export class Cluster {
     }
   }
 
-  /** The leader of the highest term, if any is up. */
+  /** Returns the running leader with the highest term, if any. */
   leader(): ClusterNode | undefined {
     let best: ClusterNode | undefined;
     for (const node of this.all) {
@@ -398,7 +402,7 @@ export class Cluster {
     return best;
   }
 
-  /** Makes `id` leader by an election. */
+  /** Makes node `id` campaign and asserts that it wins. */
   elect(id: NodeId): ClusterNode {
     const node = this.node(id);
     node.raft.campaign();

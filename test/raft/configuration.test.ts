@@ -1,4 +1,6 @@
-/** Configurations: majorities, the bytes of an entry, and everything that bytes from a disk or a peer may have wrong. */
+/**
+ * Tests Raft configurations: quorums, entry encoding, and rejection of malformed bytes from a disk or a peer.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -21,7 +23,7 @@ import { configurationOf, memberOf } from './cluster.ts';
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 1000 }), { minLength: 1, maxLength: 9 });
 const ascending = (list: Iterable<number>): number[] => [...new Set(list)].sort((a, b) => a - b);
 
-/** Any valid configuration. */
+/** Generates arbitrary valid configurations. */
 const configurations: fc.Arbitrary<Configuration> = fc
   .tuple(ids, fc.array(fc.integer({ min: 1, max: 1000 }), { maxLength: 7 }), ids, fc.nat(1000))
   .map(([voters, outgoing, others, more]) => {

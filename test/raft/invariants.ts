@@ -1,7 +1,8 @@
 /**
- * What must hold at every moment of every run, whatever happens (Raft paper, figure 3), checked as Readys come out and disks are written.
+ * Checks Raft's safety invariants (Raft paper, figure 3) on every Ready and every disk write.
  *
- * Log matching is checked by induction: an (index, term) always stands for the same data after an entry of the same term.
+ * Log matching is checked by induction: entries with the same index and term must have the same data and the
+ * same preceding term.
  */
 import * as assert from 'uvu/assert';
 import { isVoter } from '../../src/raft/configuration.ts';
@@ -16,13 +17,13 @@ interface Seen {
 export class Invariants {
   readonly #leaders = new Map<number, NodeId>();
   readonly #entries = new Map<string, Seen>();
-  /** What was decided, by index. */
+  /** Fingerprints of committed entries, by index. */
   readonly decided = new Map<number, string>();
   maxDecided = 0;
   /** The largest commit index that any node has known. */
   maxCommit = 0;
 
-  /** Election safety, and leader completeness: the new leader's log holds every decided entry. */
+  /** Checks election safety and leader completeness: the new leader's log holds every committed entry. */
   leaderElected(term: number, id: NodeId, log: MemoryLog): void {
     const other = this.#leaders.get(term);
     if (other === id) return;
@@ -35,7 +36,7 @@ export class Invariants {
     }
   }
 
-  /** Log matching, for entries that got onto a disk or a wire. */
+  /** Checks log matching for an entry that was written to disk or sent to a peer. */
   entryExists(entry: Entry, prevTerm: number): void {
     const key = `${entry.index}/${entry.term}`;
     const seen = this.#entries.get(key);
@@ -44,7 +45,7 @@ export class Invariants {
     else assert.equal({ data, prevTerm }, seen, `log matching: entry ${key}`);
   }
 
-  /** State-machine safety: every node is handed the same entry at an index. */
+  /** Checks state machine safety: all nodes apply the same entry at each index. */
   entryDecided(id: NodeId, entry: Entry): void {
     const known = this.decided.get(entry.index);
     if (known === undefined) {
@@ -53,7 +54,7 @@ export class Invariants {
     } else assert.is(fingerprint(entry), known, `state-machine safety: entry ${entry.index} at ${id}`);
   }
 
-  /** A commit index is backed by a quorum's disks when it is first known. */
+  /** Checks that a new commit index is durable on a quorum. */
   committed(
     commit: number,
     term: number | undefined,
@@ -75,7 +76,7 @@ export class Invariants {
     }
   }
 
-  /** Term and commit never fall, a vote never changes within a term. */
+  /** Checks that the term and commit index never decrease, and that a vote never changes within a term. */
   hardState(id: NodeId, before: HardState, after: HardState): void {
     assert.ok(after.term >= before.term, `term of ${id} falls from ${before.term} to ${after.term}`);
     assert.ok(
@@ -86,7 +87,10 @@ export class Invariants {
     assert.not(changed, `${id} votes twice in term ${after.term}`);
   }
 
-  /** Entries of a Ready follow the log; what is handed out to apply follows the last such entry and is durable. */
+  /**
+   * Checks that a Ready's new entries leave no gap in the log, and that its committed entries are durable and
+   * follow the applied index.
+   */
   ready(id: NodeId, ready: Ready, lastIndex: number, applied: number, durableIndex: number): void {
     ready.entries.forEach((entry, i) => {
       assert.is(entry.index, ready.entries[0]!.index + i, `entries of ${id} follow each other`);
@@ -101,7 +105,10 @@ export class Invariants {
     if (ready.entries.length > 0) assert.ok(ready.mustSync, 'entries must be synced');
   }
 
-  /** A read's index covers everything that was committed, as far as anybody knew, when the read was asked for. */
+  /**
+   * Checks that a read index is at least the highest commit index that any node knew when the read was
+   * requested.
+   */
   readAnswered(id: NodeId, index: number, commitWhenAsked: number): void {
     assert.ok(
       index >= commitWhenAsked,
@@ -109,7 +116,7 @@ export class Invariants {
     );
   }
 
-  /** Only voters, present or outgoing, lead (a leader that is leaving ends its last change first). */
+  /** Checks that the leader is a current or outgoing voter, unless it is still completing its own removal. */
   leaderMayLead(id: NodeId, configuration: Configuration, changePending: boolean): void {
     assert.ok(changePending || isVoter(configuration, id), `${id} leads and is no voter`);
   }

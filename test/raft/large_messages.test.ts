@@ -1,11 +1,16 @@
-/** Messages that take longer than an election timeout to arrive: nobody takes their sender for dead, and nothing is sent again and again. */
+/**
+ * Tests messages that take longer than an election timeout to arrive. Peers must not consider the sender
+ * dead, and the sender must not retransmit constantly.
+ */
 import * as assert from 'uvu/assert';
 import type { Message } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { ofType, SingleCore } from './single_core.ts';
 
-/** What the leader sends waits behind a large message; the rest of the network is quick. */
+/**
+ * Withholds the leader's messages as if they were queued behind a large one. Other messages arrive normally.
+ */
 const behindTheLargeOne = ({ from }: Message): boolean => from !== 1;
 
 test('a leader stays while parts of its large message arrive, and nobody campaigns', () => {
@@ -23,7 +28,7 @@ test('a leader stays while parts of its large message arrive, and nobody campaig
   }
   assert.is(leader.raft.role, 'leader');
   assert.not(types.has('preVoteRequest'));
-  // It ends for good in the middle of the message.
+  // The leader crashes permanently in the middle of the message.
   leader.crash();
   cluster.runUntil(() => cluster.leader() !== undefined, 'another leader', 40);
 });
@@ -47,7 +52,7 @@ test('parts of a message say nothing about who leads', () => {
   node.raft.receivingFrom(3);
   assert.equal(node.drain().messages, []);
   node.raft.receivingFrom(2);
-  // No read may be confirmed by it.
+  // This response must not confirm any read.
   assert.is(ofType(node.drain().messages, 'heartbeatResponse')[0]?.readRound, 0);
 });
 

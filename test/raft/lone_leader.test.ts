@@ -1,4 +1,7 @@
-/** The short way of a leader that is its whole cluster: when it is open, and that it leaves the core as the ordinary way would. */
+/**
+ * Tests the fast path of a single-node leader: when it is available, and that it leaves the Raft core in the
+ * same state as the regular path.
+ */
 
 import * as assert from 'uvu/assert';
 import { ENTRY_COMMAND } from '../../src/raft/types.ts';
@@ -25,12 +28,12 @@ test('an entry goes by the core and is then what the log ends with, decided and 
     raft.commitSingleNode(entry!);
     assert.equal([raft.status().lastIndex, raft.commitIndex], [i, i]);
   }
-  // Only the hint of the commit index is left to be written.
+  // Only the commit index hint remains to be written.
   const ready = node.sync(raft.ready());
   assert.equal([ready.entries.length, ready.committed.length, ready.mustSync], [0, 0, false]);
   assert.is(ready.hardState?.commit, 9);
   assert.is(raft.hasReady(), false);
-  // The ordinary way goes on behind it.
+  // The regular path continues from the next index.
   assert.equal(raft.propose([data]), { ok: true, term: 1, index: 10 });
   const drained = node.drain();
   assert.equal(

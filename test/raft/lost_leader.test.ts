@@ -1,4 +1,7 @@
-/** A leader whose process has ended: its machine refuses connections, so that nobody has to wait for the election timeout (10 to 19 ticks here). */
+/**
+ * Tests fast failover after the leader's process exits. Its host refuses connections, so followers do not
+ * wait for the election timeout (10 to 19 ticks here).
+ */
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
 import { Cluster, type ClusterNode, configurationOf } from './cluster.ts';
@@ -46,7 +49,7 @@ test('followers that notice one after another, with different logs, need no elec
 
 test('one follower that lost the leader does not depose it', () => {
   const { cluster, leader } = started(3);
-  // It still reaches the other follower, which hears from the leader.
+  // Node 3 still reaches the other follower, which still receives the leader's heartbeats.
   cluster.cut.add('1>3').add('3>1');
   for (let i = 0; i < 100; i++) {
     cluster.node(3).raft.reconnectFailed(1);
@@ -84,7 +87,7 @@ test('of two followers that campaign in the same moment one wins, and at once', 
   const { cluster, leader, others } = started(3);
   leader.crash();
   for (const { raft } of others) raft.reconnectFailed(1);
-  // Long enough to grant pre-votes, too short to ask for them.
+  // Long enough for a follower to grant pre-votes, but too short for it to request them.
   for (const node of others) node.tick(3);
   for (const node of others) {
     node.raft.campaign();

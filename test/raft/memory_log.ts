@@ -1,11 +1,11 @@
-/** An in-memory RaftLog for tests: what a node's disk, or its page cache, holds. */
+/** An in-memory RaftLog for tests. Models the contents of a node's disk or page cache. */
 import type { Entry, RaftLog } from '../../src/raft/types.ts';
 
 export class MemoryLog implements RaftLog {
   startIndex = 0;
   startTerm = 0;
   list: Entry[] = [];
-  /** How often entries were asked for: shows that nothing scans. */
+  /** Counts calls of `entries`, so that tests can check that nothing scans the log. */
   reads = 0;
 
   firstIndex(): number {
@@ -37,7 +37,7 @@ export class MemoryLog implements RaftLog {
     return this.list[index - this.startIndex - 1];
   }
 
-  /** Appends, after removing what lies at or above the first new entry. */
+  /** Truncates the log from the index of the first new entry, then appends. */
   append(entries: readonly Entry[]): void {
     const first = entries[0];
     if (first === undefined) return;
@@ -48,7 +48,7 @@ export class MemoryLog implements RaftLog {
     this.list.push(...entries);
   }
 
-  /** Forgets everything up to `index`. */
+  /** Discards all entries up to and including `index`. */
   compact(index: number): void {
     const term = this.term(index);
     if (term === undefined || index <= this.startIndex) return;

@@ -1,4 +1,4 @@
-/** A small seeded generator (mulberry32): the same seed gives the same schedule on every machine. */
+/** A small seeded random generator (mulberry32). A seed produces the same schedule on every machine. */
 export class SeededRandom {
   #state: number;
 

@@ -1,17 +1,18 @@
 /**
- * Small scripts that drive a cluster of cores and show what happens, for golden files (scenarios/*.txt).
+ * Runs scripts that drive a cluster of Raft cores and prints the results for golden files (scenarios/*.txt).
  *
- * A script is made of blocks: commands, a line `----`, what they print; blocks are separated by an empty line, `#` begins a comment line. Commands:
+ * A script consists of blocks separated by empty lines. A block holds commands, a `----` line and the
+ * commands' output. `#` starts a comment line. Commands:
  *
  *     start 3 [async]         voters 1 to 3; async: nothing is durable before `sync`
  *     campaign ID | tick ID N | sync ID | crash ID | restart ID | snapshot ID
- *     deliver                 delivers until the network is empty and shows every message
- *     deliver N               the next N messages
- *     lose ID                 throws away what is under way to ID
- *     run N                   N ticks for everybody, silently
+ *     deliver                 delivers until the network is empty and prints every message
+ *     deliver N               delivers the next N messages
+ *     lose ID                 drops the messages in flight to ID
+ *     run N                   runs N ticks on all nodes, without output
  *     propose ID TEXT | read ID CONTEXT | transfer ID TO
  *     learner ID NEW | promote ID WHO | remove ID WHO
- *     partition 1,2           cuts these off from the others; `heal` ends it
+ *     partition 1,2           isolates these nodes from the others until `heal`
  *     status | log ID
  */
 import type { ConfigurationChange, Message } from '../../src/raft/types.ts';
@@ -22,7 +23,7 @@ interface Block {
   readonly commands: string[];
 }
 
-/** Runs a script and returns it with what it prints now. */
+/** Runs a script and returns its text with the actual output filled in. */
 export function runScenario(text: string): string {
   const player = new Player();
   return `${text
@@ -61,7 +62,7 @@ class Player {
     return this.#everybody(command, words) ?? this.#node(command, words);
   }
 
-  /** Commands about everybody; undefined for one about a node. */
+  /** Runs a cluster-wide command. Returns undefined if the command addresses a single node. */
   #everybody(command: string, words: string[]): string[] | undefined {
     const cluster = this.#cluster;
     const first = words[0] ?? '';

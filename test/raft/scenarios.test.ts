@@ -1,6 +1,6 @@
 /**
- * Runs the scripts in scenarios/ and compares what they print with what stands in the file. `REWRITE=1 node build/test/raft/scenarios.test.js` writes it anew: then
- * read the difference before it is committed.
+ * Runs the scripts in scenarios/ and compares their output with the golden files. `REWRITE=1 node
+ * build/test/raft/scenarios.test.js` regenerates the files. Review the diff before committing.
  */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

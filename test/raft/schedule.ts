@@ -1,6 +1,7 @@
 /**
- * One randomised run: faults, proposals, reads, membership changes, transfers and snapshots in an order that a seed decides, then a phase in which everything
- * heals and all work must finish. The invariants are checked all along.
+ * One randomised Raft run. A seed determines the order of faults, proposals, reads, membership changes,
+ * leadership transfers and snapshots. A final phase heals all faults, and all work must then finish. The run
+ * checks the invariants throughout.
  */
 import * as assert from 'uvu/assert';
 import { isMember } from '../../src/raft/configuration.ts';
@@ -17,7 +18,7 @@ export interface ScheduleResult {
   readonly transfers: number;
 }
 
-/** How much of each trouble a run makes; drawn from its seed. */
+/** The rate of each kind of disruption in a run, derived from its seed. */
 interface Mood {
   readonly drop: number;
   readonly duplicate: number;
@@ -108,7 +109,7 @@ export class Schedule {
       if (!random.chance(mood.duplicate)) network.splice(at, 1);
       if (!random.chance(mood.drop)) cluster.deliverOne(message);
     }
-    // A network that holds back too much loses the rest.
+    // Drop messages when too many are queued.
     if (network.length > 300) network.splice(0, 150);
   }
 
@@ -135,7 +136,7 @@ export class Schedule {
     if (random.chance(0.5)) {
       cluster.partition(ids.filter(() => random.chance(0.5)));
     } else {
-      // One direction of one link: bridges and half-open connections.
+      // Cut one direction of one link, to produce bridge partitions and half-open connections.
       cluster.cut.add(`${random.pick(ids)}>${random.pick(ids)}`);
     }
   }
@@ -175,7 +176,10 @@ export class Schedule {
     if (node.up) node.takeSnapshot(this.random.pick([0, 0, 3, 20]));
   }
 
-  /** Liveness: with the network healed and every node up, a leader emerges, a proposal is decided and reaches every member. */
+  /**
+   * Checks liveness. With the network healed and every node up, the cluster must elect a leader, commit a
+   * proposal and replicate it to every member.
+   */
   #settle(): void {
     const { cluster } = this;
     cluster.heal();
@@ -192,7 +196,7 @@ export class Schedule {
         return false;
       }
       if (reader === undefined || reader.reads.get(asked) === 0) {
-        // Any member may be asked; one that lost its leader says so, and is asked again.
+        // Read from a random member. A member that lost its leader fails the read, which is then retried.
         reader = this.random.pick(this.#members(leader));
         asked = this.#nextContext++;
         if (!reader.read(asked)) reader = undefined;
@@ -204,7 +208,7 @@ export class Schedule {
     this.#checkStates();
   }
 
-  /** The nodes behind the configuration in force, as far as they are up yet. */
+  /** Returns the nodes created so far that belong to the leader's current configuration. */
   #members(leader: ClusterNode): ClusterNode[] {
     const { configuration } = leader.raft.status();
     return this.cluster.all.filter((node) => isMember(configuration, node.id));
@@ -216,7 +220,7 @@ export class Schedule {
     return configuration.members.every(({ id }) => this.cluster.nodes.get(id)?.machine.index === lastIndex);
   }
 
-  /** Equal index, equal state. */
+  /** Checks that members at the same applied index have the same state hash. */
   #checkStates(): void {
     const leader = this.cluster.leader()!;
     for (const node of this.#members(leader)) {
@@ -226,7 +230,8 @@ export class Schedule {
 }
 
 /**
- * Runs many seeds. @returns what they did together, and how the first few that failed did so, by seed.
+ * Runs one schedule per seed.
+ * @returns the summed counters, and the first few failures with their seeds.
  */
 export function runSchedules(
   from: number,

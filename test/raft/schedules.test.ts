@@ -1,6 +1,7 @@
 /**
- * Randomised schedules (see schedule.ts). A failure names its seed; `RAFT_SEED=17 node build/test/raft/schedules.test.js` runs that one alone, and
- * `RAFT_SEEDS=5000 RAFT_FROM=1000` runs many.
+ * Randomised schedules (see schedule.ts). A failure reports its seed. `RAFT_SEED=17 node
+ * build/test/raft/schedules.test.js` runs only that seed, and `RAFT_SEEDS=5000 RAFT_FROM=1000` runs a range
+ * of seeds.
  */
 
 import * as assert from 'uvu/assert';
@@ -21,7 +22,7 @@ test('every schedule keeps the invariants and finishes when the faults are over'
   const { total, failures } = runSchedules(from, count, STEPS);
   assert.is(failures.join('\n'), '');
   if (only > 0) return;
-  // A schedule that does nothing finds nothing: the faults must not drown the work.
+  // Check that the cluster makes progress despite the faults. Otherwise the runs test nothing.
   for (const [what, sum] of Object.entries(total))
     assert.ok(sum >= count / 4, `${what}: ${sum} in ${count} runs`);
 });

@@ -1,4 +1,7 @@
-/** Raft paper, section 5.1: terms are a logical clock; who learns of a newer term follows it, who speaks in an older one is corrected. */
+/**
+ * Raft paper, section 5.1: terms are a logical clock. A node adopts any newer term, and answers a stale
+ * sender with the current term.
+ */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';

@@ -1,4 +1,7 @@
-/** Raft paper, section 5.2: leader election by randomised timeouts; one vote a term; term and vote are durable before anybody hears of them. */
+/**
+ * Raft paper, section 5.2: leader election with randomised timeouts. A node votes once per term, and persists
+ * its term and vote before it sends them.
+ */
 
 import * as assert from 'uvu/assert';
 import { EMPTY_CONFIGURATION } from '../../src/raft/configuration.ts';
@@ -33,7 +36,8 @@ test('a sole voter elects itself at once, by campaign or by timeout', () => {
 });
 
 test('a sole voter speaks as leader only after its term is on its disk', () => {
-  // It needs nobody's vote, so a crash could let it lead the same term again with another history.
+  // A sole voter needs no other vote. After a crash it could otherwise lead the same term again with a
+  // different log.
   const node = new SingleCore({ configuration: configurationOf([1], [2]) });
   node.raft.campaign();
   const first = node.raft.ready();

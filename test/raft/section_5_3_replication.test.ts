@@ -1,4 +1,7 @@
-/** Raft paper, section 5.3, with pipelining (thesis 10.2.2): consistency check, repair of diverged logs, flow control, lost messages. */
+/**
+ * Raft paper, section 5.3, with pipelining (thesis 10.2.2): consistency check, repair of diverged logs, flow
+ * control, lost messages.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -10,7 +13,7 @@ import { command, ofType, SingleCore } from './single_core.ts';
 
 const bytes = (length: number): Uint8Array => new Uint8Array(length);
 
-/** A leader whose follower 2 is in step. */
+/** Returns a leader whose follower 2 is caught up. */
 function leaderInStep(): SingleCore {
   const node = new SingleCore().lead();
   node.drain();
@@ -18,7 +21,7 @@ function leaderInStep(): SingleCore {
   return node;
 }
 
-/** Figure 7: what followers may look like when a leader comes to power. */
+/** Figure 7: possible follower logs when a new leader is elected. */
 const FIGURE_7: Record<string, number[]> = {
   a: [1, 1, 1, 4, 4, 5, 5, 6, 6],
   b: [1, 1, 1, 4],
@@ -153,11 +156,12 @@ test('a follower that lost what it had acknowledged is asked once a heartbeat in
     hintIndex: 1,
     hintTerm: 1,
   });
-  // It has entry 1 only: the append behind what it had acknowledged is refused, and so is the probe at that place.
+  // The follower now has only entry 1. It rejects the next append, and then the probe at the index it had
+  // acknowledged.
   const [probe, ...more] = appends(node.step(refuse(5)).messages);
   assert.equal([probe?.prevIndex, more.length], [4, 0]);
   assert.equal(node.step(refuse(4)).messages, [], 'nothing that could be sent would be taken');
-  // The first interval only takes note of where it stands.
+  // In the first interval the leader only records the follower's position.
   node.ticks(2);
   node.drain();
   for (let interval = 0; interval < 3; interval++) {
@@ -287,7 +291,8 @@ test('two leaders in one term cannot be: the second is not listened to', () => {
 });
 
 test('the uncommitted log is bounded over all terms, and one batch is always let in', () => {
-  // Known from practice: a bound that starts anew with each term is none when elections keep failing to commit.
+  // A per-term limit lets the log grow without bound if successive leaders fail to commit. This has happened
+  // in other systems.
   const node = new SingleCore({ terms: [1, 1], raft: { maxUncommittedBytes: 1000 } }).lead();
   assert.ok(node.raft.propose([bytes(500)]).ok);
   assert.equal(node.raft.propose([bytes(500)]), { ok: false, reason: 'overloaded' });

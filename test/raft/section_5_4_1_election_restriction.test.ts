@@ -1,4 +1,4 @@
-/** Raft paper, section 5.4.1: only a log with every committed entry can win. */
+/** Raft paper, section 5.4.1: only a candidate whose log has every committed entry can win an election. */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';

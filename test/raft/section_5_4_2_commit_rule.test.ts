@@ -1,4 +1,6 @@
-/** Raft paper, section 5.4.2 and figure 8: entries of earlier terms are not committed by counting replicas. */
+/**
+ * Raft paper, section 5.4.2 and figure 8: entries of earlier terms are not committed by counting replicas.
+ */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';

@@ -8,7 +8,7 @@ import { Cluster, type ClusterNode, configurationOf, memberOf } from './cluster.
 import { MemoryLog } from './memory_log.ts';
 import { configurationEntry, ofType, SingleCore } from './single_core.ts';
 
-/** A leader of `voters` that has committed the first entry of its term. */
+/** Returns a leader that has committed the first entry of its term. */
 function settled(configuration: Configuration): SingleCore {
   const node = new SingleCore({ configuration });
   node.lead(configuration.voters.filter((id) => id !== 1));
@@ -99,7 +99,8 @@ test('in a joint configuration an election needs both majorities', () => {
 });
 
 test('one change at a time, and none before the leader has committed in its own term', () => {
-  // The single-server bug (Ongaro, 2015): without the second rule two configurations without a common quorum could be in use.
+  // The single-server membership change bug (Ongaro, 2015): without a commit in the leader's own term, two
+  // configurations with disjoint quorums could be active.
   const fresh = new SingleCore({ terms: [1], term: 1, commit: 1 }).lead();
   const remove = { type: 'remove', id: 3 } as const;
   assert.is(reasonOf(fresh.raft.proposeConfiguration(remove)), 'changeInProgress');
@@ -216,7 +217,7 @@ test('a leader that is removed leads until C_new is committed, then hands over',
 });
 
 test('the last two: a leader that removes itself and crashes before anybody has C_new still ends the change', () => {
-  // Its log is the only one with C_new, so the other cannot win: it must be able to lead once more (thesis 4.2.2).
+  // Only node 1 has C_new in its log, so node 2 cannot win. Node 1 must be able to lead again (thesis 4.2.2).
   const cluster = new Cluster(configurationOf([1, 2]));
   const leader = cluster.elect(1);
   cluster.run(3);

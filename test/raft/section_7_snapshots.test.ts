@@ -1,4 +1,7 @@
-/** Raft paper, section 7: followers that need entries which are gone are sent a snapshot, in chunks that can be resumed. */
+/**
+ * Raft paper, section 7: the leader sends a snapshot to followers that need compacted entries. The transfer
+ * is chunked and resumable.
+ */
 
 import * as assert from 'uvu/assert';
 import type { SnapshotChunkRequest, SnapshotMeta } from '../../src/raft/types.ts';
@@ -12,7 +15,7 @@ function metaOf(index: number, term = 1, sizeBytes = 10): SnapshotMeta {
   return { index, term, configuration, sizeBytes };
 }
 
-/** A leader whose log begins after `start`, and whose follower 2 has nothing. */
+/** Returns a leader whose log is compacted up to `start`, and whose follower 2 has an empty log. */
 function leaderAfter(start: number, snapshotIndex: number | undefined): SingleCore {
   const log = new MemoryLog();
   log.reset(start, 1);
@@ -179,7 +182,7 @@ test('chunks come out one at a time; each answer goes to the leader', () => {
 });
 
 test('while a snapshot is put in place nothing is appended or committed, and no election is started', () => {
-  // Otherwise entries acknowledged meanwhile would be cut off by the installation.
+  // Otherwise installing the snapshot would discard entries acknowledged in the meantime.
   const node = follower();
   node.step(chunk(9, 0, 10));
   assert.equal(node.step(node.append(2, 2, 2, 1, [command(3, 2)], 3)).messages, []);
@@ -239,7 +242,7 @@ test('chunks of an older term are refused; one for entries that are all there on
 });
 
 test('a late acknowledgement of an append from before the snapshot is not taken for a newer one', () => {
-  // Both appends were handed out in term 2 and end at index 5.
+  // Both appends are issued in term 2 and end at index 5.
   const node = new SingleCore({ terms: [1, 1], term: 1 });
   node.raft.step(node.append(2, 1, 2, 1, [command(3, 1), command(4, 1), command(5, 1)]));
   node.raft.step(chunk(4, 0, 10, 2));

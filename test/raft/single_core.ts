@@ -1,4 +1,6 @@
-/** One Raft core with a log in memory, moved by hand: for tests that look at single messages and Readys. */
+/**
+ * A manually driven Raft core with an in-memory log, for tests that inspect individual messages and Readys.
+ */
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import {
@@ -81,7 +83,7 @@ export class SingleCore {
     for (let i = 0; i < count; i++) this.raft.tick();
   }
 
-  /** Makes a Ready durable, as a shell does. */
+  /** Persists a Ready and reports it as appended and applied, as the ready loop does. */
   sync(ready: Ready): Ready {
     this.log.append(ready.entries);
     const last = ready.entries.at(-1);
@@ -90,7 +92,7 @@ export class SingleCore {
     return ready;
   }
 
-  /** Takes and syncs every Ready there is; all that came out of them. */
+  /** Syncs all pending Readys and returns their combined output. */
   drain(): Drained {
     const out: Drained = { messages: [], committed: [], readies: [] };
     while (this.raft.hasReady()) {
@@ -107,7 +109,10 @@ export class SingleCore {
     return this.drain();
   }
 
-  /** Wins an election: leader in the next term, with its first entry appended but acknowledged by nobody else. */
+  /**
+   * Makes this node the leader of the next term. Its first entry is appended, but no follower has
+   * acknowledged it.
+   */
   lead(voters: readonly NodeId[] = [2, 3]): this {
     this.raft.campaign();
     this.drain();
@@ -123,12 +128,12 @@ export class SingleCore {
     return this;
   }
 
-  /** A follower says that its log agrees up to `index`. */
+  /** Delivers a follower's response that its log matches up to `index`. */
   acknowledge(from: NodeId, index: number): Drained {
     return this.step(this.appendResponse(from, index));
   }
 
-  /** The same without taking the Readys that follow. */
+  /** Like `acknowledge`, but does not drain the resulting Readys. */
   acknowledgeOnly(from: NodeId, index: number): void {
     this.raft.step(this.appendResponse(from, index));
   }
@@ -156,7 +161,7 @@ export interface Drained {
   readonly readies: Ready[];
 }
 
-/** The messages of one type, in order. */
+/** Returns the messages of one type, in order. */
 export function ofType<T extends Message['type']>(
   messages: readonly Message[],
   type: T,

@@ -1,4 +1,7 @@
-/** Thesis 10.2.1: the leader writes its log while the followers do, and nobody counts what is not on disk. */
+/**
+ * Thesis 10.2.1: the leader writes its log in parallel with the followers. Only durable entries count towards
+ * a commit.
+ */
 
 import * as assert from 'uvu/assert';
 import type { Ready } from '../../src/raft/types.ts';

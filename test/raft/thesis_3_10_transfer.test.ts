@@ -1,4 +1,4 @@
-/** Thesis 3.10: handing leadership over. */
+/** Thesis 3.10: leadership transfer. */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
@@ -55,7 +55,7 @@ test('only a leader hands over, and only to a voter; to itself there is nothing 
 });
 
 test('the word to take over is obeyed by voters only, from their leader, in their term', () => {
-  // A message that was late once made a removed node leader.
+  // In etcd's Raft library, a delayed transfer message once made a removed node the leader.
   const word = { type: 'timeoutNowRequest', from: 2, to: 1, term: 3 } as const;
   const follow = { type: 'heartbeatRequest', from: 2, to: 1, term: 3, commit: 0, readRound: 0 } as const;
   for (const [configuration, message, obeyed] of [

@@ -1,4 +1,7 @@
-/** Thesis 9.6 and 4.2.3 (pre-vote, leader stickiness) and 6.2 (a leader that is cut off steps down). All three: see the partial partition of 2020. */
+/**
+ * Thesis 9.6 (pre-vote), 4.2.3 (leader stickiness) and 6.2 (an isolated leader steps down). Partial
+ * partitions, as in Cloudflare's 2020 outage, require all three.
+ */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';

@@ -1,4 +1,7 @@
-/** What an attempt to come to the front of a line leaves behind when it fails: nothing that it put, and nothing gone that was there before. */
+/**
+ * Tests cleanup after a failed lock acquisition. The attempt removes the queue entry that it created and
+ * keeps any that already existed.
+ */
 import * as assert from 'uvu/assert';
 import { recipeStoreOf } from '../../src/api/contender.ts';
 import { KvError } from '../../src/errors.ts';
@@ -30,7 +33,7 @@ test.after(() => one.stop());
 
 const keys = (name: string): Promise<number> => one.embedded().count({ prefix: `${name}/` });
 
-/** A store whose first transaction ends so. */
+/** Returns a store that runs `txn` in place of its first transaction. */
 function once(txn: (body: TxnBody) => Promise<TxnResult>): RecipeStore {
   let first = true;
   const begun = (body: TxnBody): Promise<TxnResult> => {

@@ -1,4 +1,7 @@
-/** Going back from this release to an earlier one: it opens what this one has stored, and keeps what it does not know. */
+/**
+ * Tests a downgrade. An earlier release opens this release's data and preserves the records it does not
+ * recognize.
+ */
 // waits: for nodes that start and stop
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -65,7 +68,7 @@ test('0.1.0 applies, copies and restores the level in force, and shows it to nob
   await store.put('after it', 'x');
   const expected = await contentOf(store);
   await store.close();
-  // Its entry is in the log alone: the earlier release applies it.
+  // After the kill the entry exists only in the log, so the earlier release applies it.
   node.command.child.kill('SIGKILL');
   await node.command.ended;
 

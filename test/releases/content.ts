@@ -1,6 +1,9 @@
 /**
- * What the kept directories of earlier releases hold: `fill` writes every kind of record through the public interface, `contentOf` gives all that can be read again, as plain JSON.
- * Used by make.ts with the build of the release, and by opens.slow.test.ts with today's: both functions may only use what every release has.
+ * Defines the contents of the data directory fixtures of earlier releases. `fill` writes every kind of record
+ * through the public API. `contentOf` reads everything back as plain JSON.
+ *
+ * make.ts uses this file with the release's build, and opens.slow.test.ts with the current build. Both
+ * functions may therefore use only APIs that every release has.
  */
 import type { Store } from '../../src/client/types/store_types.ts';
 
@@ -10,7 +13,7 @@ const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 const hex = (value: Uint8Array | undefined): string | undefined =>
   value === undefined ? undefined : Buffer.from(value).toString('hex');
 
-/** Keys that are written, written again and deleted, so that tables of several levels hold them. */
+/** Writes, overwrites and deletes keys, so that they spread over tables of several levels. */
 async function churn(store: Store, rounds: number): Promise<void> {
   for (let round = 1; round <= rounds; round++) {
     for (let i = round; i < 90; i += 1 + (round % 3))
@@ -32,7 +35,10 @@ async function grantRights({ auth }: Store): Promise<void> {
   await auth.grantRole('reader', 'reading');
 }
 
-/** `lease`: of a key. Negative ids could not be flushed by RocksDB's tree in 0.1.0. */
+/**
+ * Writes every kind of record.
+ * @param lease the id of a lease to attach a key to. In 0.1.0 the RocksDB tree could not flush negative ids.
+ */
 export async function fill(store: Store, lease = -3n): Promise<void> {
   await churn(store, 3);
   const { revision } = await store.put('mark', 'compacted up to here');
@@ -77,7 +83,10 @@ export async function fill(store: Store, lease = -3n): Promise<void> {
   await grantRights(store);
 }
 
-/** Everything that a program can read: the newest state, the oldest one that is kept, and all events between them. REQUIRES: the last revision has events. */
+/**
+ * Returns the latest state, the oldest retained state and all events between them.
+ * REQUIRES: the last revision has events.
+ */
 export async function contentOf(store: Store): Promise<Record<string, unknown>> {
   const { revision } = await store.range({ limit: 1 });
   const { compactRevision } = await store.upkeep.nodeHash();
@@ -94,7 +103,7 @@ export async function contentOf(store: Store): Promise<Record<string, unknown>> 
   return JSON.parse(JSON.stringify(all)) as Record<string, unknown>;
 }
 
-/** The newest state alone. */
+/** Returns only the latest state. */
 export async function stateOf(store: Store): Promise<{ keys: unknown[] } & Record<string, unknown>> {
   const keys: unknown[] = [];
   for await (const entry of store.scan()) {
@@ -119,7 +128,10 @@ export async function stateOf(store: Store): Promise<{ keys: unknown[] } & Recor
   return JSON.parse(JSON.stringify(state)) as typeof state;
 }
 
-/** The last revision may be one of several keys: none of its events may be left out. At least the keys that still carry it are told. */
+/**
+ * Returns a lower bound on the number of events at `revision`: the keys last modified at it. A revision can
+ * change several keys, and the caller must read all its events.
+ */
 function lastEvents(keys: readonly unknown[], revision: number): number {
   return keys.filter((row) => Array.isArray(row) && row[3] === revision).length;
 }

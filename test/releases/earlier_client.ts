@@ -1,4 +1,7 @@
-/** A client of an earlier release, in a loop: it writes each key once, reads it again, and has all of it recorded. */
+/**
+ * Runs a client of an earlier release in a loop. It writes each key once, reads it back and records every
+ * operation.
+ */
 import { KvError } from '../../src/errors.ts';
 import type { Store } from '../../src/index.ts';
 import type { Recorder } from '../chaos/recorder.ts';
@@ -15,7 +18,7 @@ export class EarlierClient {
   readonly #done: Promise<void>;
   #running = true;
 
-  /** @param store made by the library of that release */
+  /** @param store a client created by the earlier release's library */
   constructor(store: Store, recorder: Recorder) {
     this.#store = store;
     this.#recorder = recorder;
@@ -49,7 +52,7 @@ export class EarlierClient {
   }
 }
 
-/** The classes of another build are others. */
+/** Converts an error to this build's `KvError`, because each build has its own error class. */
 function asOfToday(error: unknown): unknown {
   const { code, message, maybeApplied } = error as KvError;
   return typeof code === 'string' ? new KvError(code, message, { maybeApplied }) : error;

@@ -1,5 +1,6 @@
 /**
- * Data directories in one file each: gzip of JSON, with every file in base64 and beside them what a program must find in them.
+ * Stores a data directory as one fixture file of gzipped JSON. The fixture holds every file in base64, and
+ * the content that a program must read from them.
  *
  *     { "content": {...}, "files": { "PATH": "BASE64" } }
  */
@@ -12,7 +13,7 @@ export interface Kept {
   readonly files: Readonly<Record<string, string>>;
 }
 
-/** Made anew at every start, and in the way of none: not kept. */
+/** Fixtures omit these files because every start recreates them. */
 const LEFT_OUT = /(^|\/)(LOCK|reserve)$/;
 
 export function filesOf(directory: string): Record<string, string> {

@@ -1,9 +1,10 @@
 /**
- * The program of an earlier release in one file, so that its nodes and its clients run beside today's without a checkout or a network. make_program.ts writes it.
+ * Archives an earlier release's program in one file, so that tests can run its nodes and clients without a
+ * checkout or network access. make_program.ts writes the archive.
  *
  *     program.json.br := brotli of { "texts": { "PATH": "..." }, "binaries": { "PATH": "BASE64" } }
  *
- * `lib/node/main.js` is the command `kvorum`, `lib/node/index.js` the library.
+ * `lib/node/main.js` is the `kvorum` command, and `lib/node/index.js` is the library.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -20,13 +21,13 @@ export interface KeptProgram {
 }
 
 export interface UnpackedProgram {
-  /** The command line: to be run with Node. */
+  /** Path of the CLI entry point, to run with Node. */
   readonly main: string;
-  /** What a program imports. */
+  /** Path of the library entry point. */
   readonly index: string;
 }
 
-/** Gives the size of the file. */
+/** Writes the archive and returns its size in bytes. */
 export function writeProgram(directory: string, program: KeptProgram): number {
   const text = Buffer.from(JSON.stringify(program));
   const packed = brotliCompressSync(text, {
@@ -40,7 +41,7 @@ export function writeProgram(directory: string, program: KeptProgram): number {
   return packed.length;
 }
 
-/** Lays the program out in a directory that goes with the test. */
+/** Extracts the program into a temporary directory that is removed after the test. */
 export function unpackProgram(release: string): UnpackedProgram {
   const packed = readFileSync(join(KEPT, release, FILE));
   const { texts, binaries } = JSON.parse(brotliDecompressSync(packed).toString()) as KeptProgram;

@@ -1,4 +1,7 @@
-/** The kinds of directories that are kept of each release, and how each is opened. The cluster runs in one process, on disks in memory: its members need no ports. */
+/**
+ * Defines the kinds of data directory fixtures for each release, and their settings. The cluster runs in one
+ * process on in-memory disks, so its members need no ports.
+ */
 import type { EmbeddedStore, OpenOptions } from '../../src/embedded.ts';
 import type { Disk } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
@@ -17,14 +20,14 @@ export type Open = (options: OpenOptions) => Promise<EmbeddedStore>;
 export const MEMBERS = [1, 2, 3];
 export const CLUSTER_CONFIG = { storage: { ...storage, compression: 'lz4' } } as const;
 
-/** Stores of one node, by the name of their file. `killed`: taken from under a running store. */
+/** Storage settings of the single-node fixtures, by file name. `killed` is copied from a running store. */
 export const STORES = {
   closed: { tree: 'tables', compression: 'lz4', ...storage },
   killed: { tree: 'tables', compression: 'none', ...storage },
   rocksdb: { tree: 'rocksdb', ...storage },
 } as const;
 
-/** All files below a directory of a disk in memory, in base64. */
+/** Returns all files under a directory of an in-memory disk, in base64. */
 export async function filesOfDisk(disk: Disk, path: string): Promise<Record<string, string>> {
   const files: Record<string, string> = {};
   for (const name of await disk.list(path)) {

@@ -1,4 +1,7 @@
-/** What a later release wrote is not called damage: it is refused by name, and nothing beside it is touched. */
+/**
+ * Tests that files from a later release are not reported as corrupt. The node rejects them with a specific
+ * error and modifies no other file.
+ */
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
@@ -34,7 +37,7 @@ async function changeJson(disk: MemoryDisk, path: string, name: string): Promise
 const oneIn = async (disk: Disk, path: string): Promise<string> =>
   `${path}/${(await disk.list(path)).sort()[0]}`;
 
-/** With another version, and the checksum of a file that is made in another way. */
+/** Edits that simulate a later format: a different version, and a checksum computed differently. */
 const LATER: Record<string, (disk: MemoryDisk, path: string) => Promise<void>> = {
   'node.json': (disk, path) => changeJson(disk, path, 'node.json'),
   manifest: (disk, path) =>

@@ -1,5 +1,6 @@
 /**
- * Keeps what a release stores, for opens.slow.test.ts of all later ones. To be run once a release, with a built checkout of it:
+ * Generates a release's data directory fixtures, which opens.slow.test.ts uses in all later releases. Run it
+ * once per release with a built checkout of that release:
  *
  *     node build/test/releases/make.js CHECKOUT test/releases/kept/VERSION
  */
@@ -32,7 +33,7 @@ async function makeStore(open: Open, name: keyof typeof STORES): Promise<Kept> {
     await store.upkeep.compact((await store.put('last', 'x')).revision - 50, { physical: true });
     if (name === 'killed') await store.put('last', 'in the log only');
     const content = await contentOf(store);
-    // The store is idle, and all of it is synced: this is what a killed process leaves.
+    // The store is idle and fully synced, so its files match those that a killed process leaves.
     const killed = filesOf(path);
     await store.close();
     return { content, files: name === 'killed' ? killed : filesOf(path) };

@@ -1,5 +1,6 @@
 /**
- * Keeps the program of a release, for rolling.slow.test.ts of all later ones. To be run once a release, with a built checkout of it:
+ * Archives a release's program, which rolling.slow.test.ts uses in all later releases. Run it once per
+ * release with a built checkout of that release:
  *
  *     node build/test/releases/make_program.js CHECKOUT test/releases/kept/VERSION
  */
@@ -11,7 +12,7 @@ import { writeProgram } from './kept_program.ts';
 const [checkout, out] = process.argv.slice(2);
 if (checkout === undefined || out === undefined) throw new Error('usage: make_program.js CHECKOUT OUT');
 
-/** Where the code looks for it: `../../wasm/`, as seen from the modules. */
+/** The bundled modules load this file from `../../wasm/`. */
 const WASM = 'kvorum.wasm';
 const { outputFiles } = await build({
   absWorkingDir: checkout,
@@ -29,7 +30,7 @@ const { outputFiles } = await build({
   outdir: 'lib/node',
   write: false,
   external: ['level-rocksdb'],
-  // Some packages are CommonJS, and ask for Node's own modules.
+  // Some packages are CommonJS and `require` Node's built-in modules.
   banner: {
     js: "import { createRequire as requireOfModule } from 'node:module'; const require = requireOfModule(import.meta.url);",
   },

@@ -1,5 +1,6 @@
 /**
- * Keeps what only a served node stores: sessions of clients with their last results, enforced rights, an active alarm, and a saved snapshot. To be run once a release, after make_program.ts:
+ * Generates a fixture with the state that only a server stores: client sessions with their last results,
+ * enforced permissions, an active alarm and a saved snapshot. Run it once per release, after make_program.ts:
  *
  *     node build/test/releases/make_served.js VERSION test/releases/kept/VERSION
  */
@@ -35,7 +36,7 @@ const snapshot = join(directory, 'snapshot');
 const words = ['--endpoints', node.endpoint, '--user', `root:${ROOT_PASSWORD}`];
 const saved = await kvorum(['snapshot', 'save', snapshot, ...words], { main });
 if (saved.status !== 0) throw new Error(saved.stderr);
-// The sessions are open: this is what a killed process leaves.
+// Kill the process so that the sessions stay open in the fixture.
 node.command.child.kill('SIGKILL');
 await node.command.ended;
 const files = { ...filesOf(data), [`../snapshot`]: readFileSync(snapshot).toString('base64') };

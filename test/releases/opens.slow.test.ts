@@ -1,4 +1,7 @@
-/** Directories that earlier releases wrote open whole: every key, the history that was kept, leases, users, roles, quotas; and they take writes. */
+/**
+ * Tests that data directories of earlier releases open and accept writes. Keys, retained history, leases,
+ * users, roles and quotas must be intact.
+ */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -59,7 +62,7 @@ for (const release of releases) {
     const ended = await kvorum(restore);
     assert.is(ended.status, 0, ended.stderr);
     const restored = await open({ path });
-    // Alarms end with a restore.
+    // A restore clears alarms.
     assert.equal({ ...content, ...(await stateOf(restored)) }, { ...content, alarms: [] });
     await restored.close();
   });

@@ -1,4 +1,7 @@
-/** Programs, settings and commands written for earlier releases keep working: they are kept as they were, and never changed to suit a later one. */
+/**
+ * Tests that programs, settings and commands written for earlier releases still work. Never edit these
+ * fixtures to suit a later release.
+ */
 import { execFile } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,14 +16,14 @@ import { test } from '../suite.ts';
 const PROGRAMS = fileURLToPath(new URL('../../../test/releases/programs', import.meta.url));
 const LIMIT_MS = 60_000;
 
-/** Each line of a command, what it ends with, and what it prints. */
+/** Command lines by release, with their expected exit status and output. */
 const COMMANDS: Readonly<
   Record<string, readonly (readonly [words: string, status: number, printed: RegExp])[]>
 > = {
   '0.1.0': [
     ['put colour blue --timeout 5000', 0, /^OK revision \d+\n$/],
     ['put session/42 alice --ttl 30000', 0, /^OK revision \d+\n$/],
-    // Without the line end that 0.1.0 put behind it: docs/upgrading.md.
+    // Unlike 0.1.0, `get` prints no trailing newline (see docs/upgrading.md).
     ['get colour --level eventual', 0, /^blue$/],
     [
       'get colour --json',

@@ -1,4 +1,7 @@
-/** Nodes of an earlier release become nodes of this one while clients of both work, back, and forward again: nothing is lost, and nothing fails that a retry would not cure. */
+/**
+ * Tests a rolling upgrade, a rollback and a second upgrade under load from clients of both releases. No data
+ * may be lost, and every error must be retryable.
+ */
 // waits: for nodes that start and stop
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -49,7 +52,7 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
     assert.is(refused.status, 1);
     assert.match(refused.stderr, /node \d.* runs 0\.1\.0/);
   }
-  // Led by today's release, and by that of before.
+  // Run with a leader of each release.
   for (const leader of [second!, first]) {
     await cluster.admin.moveLeader(leader.id);
     await progress();
@@ -97,7 +100,7 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   assert.equal([...failures, ...findings, ...(await judgeHistories(directory))], []);
   await Promise.all([workload.close(), watchers.close()]);
 
-  // Who comes back with the earlier release, or joins with it, is told why it stays out.
+  // A node that restarts or joins with the earlier release is rejected and logs the reason.
   await cluster.stop(third!);
   await cluster.startMember(third!, OLD.main);
   const stranger = await cluster.place();

@@ -1,4 +1,7 @@
-/** A cluster of real processes whose members change their release: each keeps its directory and its addresses. */
+/**
+ * A cluster of real processes whose members can switch releases. Each member keeps its directory and
+ * addresses.
+ */
 import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
@@ -29,7 +32,7 @@ export class RollingCluster {
       .join(',');
   }
 
-  /** @param main the program; undefined: today's */
+  /** @param main the program's entry point, or undefined for the current build */
   static async start(count: number, main: string | undefined): Promise<RollingCluster> {
     const directory = temporaryDirectory();
     const members: RollingMember[] = [];
@@ -53,7 +56,7 @@ export class RollingCluster {
     member.node = await serve({ ...member, args, main });
   }
 
-  /** Where another node may be. */
+  /** Allocates a directory and ports for another node. */
   place(): Promise<RollingMember> {
     return placed(temporaryDirectory(), 0);
   }
@@ -68,14 +71,14 @@ export class RollingCluster {
     return member;
   }
 
-  /** Takes a member out; its process ends by itself. */
+  /** Removes a member and waits for its process to exit. */
   async leave(member: RollingMember): Promise<void> {
     await this.admin.memberRemove(member.id);
     this.members.splice(this.members.indexOf(member), 1);
     await member.node?.command.ended;
   }
 
-  /** Stops a member in good order and starts it with another program. */
+  /** Stops a member gracefully and restarts it with another program. */
   async change(member: RollingMember, main: string | undefined): Promise<void> {
     await this.stop(member);
     await this.startMember(member, main);
@@ -87,7 +90,10 @@ export class RollingCluster {
     member.node = undefined;
   }
 
-  /** The members when all of them run, vote and have come as far as the leader was. */
+  /**
+   * Waits until all running members are voters and have nearly caught up with the leader. Returns their
+   * statuses.
+   */
   settled(): Promise<NodeStatus[]> {
     return eventually('every member to follow', async () => {
       const statuses = await this.admin.clusterStatus();
@@ -106,7 +112,10 @@ export class RollingCluster {
     return this.member((await this.settled()).find(({ role }) => role === 'leader')!.id);
   }
 
-  /** What every node holds when nothing is written any more: of one that differs, the error says where. */
+  /**
+   * Returns the state that all nodes hold after writes have stopped. If a node diverges, throws an error that
+   * locates the difference.
+   */
   async state(): Promise<{
     toRevision: number;
     fromRevision: number;

@@ -1,4 +1,7 @@
-/** The rules that dependency-cruiser gets from the layer table fire on built files that break them, and are silent on files that do not. */
+/**
+ * Tests that the dependency-cruiser rules derived from the layer table flag only the built files that violate
+ * them.
+ */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -7,7 +10,7 @@ import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
 import { projectRoot } from './source_file.ts';
 
-/** The names of the rules that are broken by built files like these. */
+/** Returns the names of the rules that the given built files violate. */
 function broken(files: Record<string, string>): string[] {
   const folder = mkdtempSync(join(tmpdir(), 'kvorum-rules-'));
   try {

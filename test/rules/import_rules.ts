@@ -1,11 +1,12 @@
 /**
- * Import rules over the sources, type imports included: layers, packages, cycles, files and folders that nobody uses. Each gives its problems as text.
+ * Checks the imports of the sources, type imports included: layers, packages, cycles, and unused files and
+ * folders. Each check returns its violations as text.
  */
 import { dirname } from 'node:path/posix';
 import { importProblem, layerOf, packageProblem } from './layers.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
-/** Imports that the layer table forbids, and relative imports of files that are not there. */
+/** Returns imports that the layer table forbids, and relative imports of missing files. */
 export function layerProblems(files: readonly SourceFile[]): string[] {
   const known = new Set(files.map((file) => file.path));
   const problems: string[] = [];
@@ -14,7 +15,7 @@ export function layerProblems(files: readonly SourceFile[]): string[] {
     for (const { specifier, typeOnly, line } of file.imports) {
       const target = resolveImport(file.path, specifier);
       if (target !== undefined && !known.has(target)) {
-        // Written by the build, with a declaration in its place.
+        // The build generates this file. The sources hold only its declaration.
         if (target.endsWith('_code.js')) continue;
         problems.push(`${file.path}:${line}: imports ${specifier}, which is no source of the project`);
         continue;
@@ -41,7 +42,7 @@ function edgesOf(files: readonly SourceFile[]): Map<string, string[]> {
   );
 }
 
-/** Every import cycle that a depth-first walk closes, written `a -> b -> a`. */
+/** Returns the import cycles that a depth-first search finds, formatted as `a -> b -> a`. */
 export function cycles(files: readonly SourceFile[]): string[] {
   return cyclesIn(edgesOf(files));
 }
@@ -87,7 +88,7 @@ function cyclesIn(edges: ReadonlyMap<string, Iterable<string>>): string[] {
   return found;
 }
 
-/** Product files that nothing imports, tests included; roots are named by the caller. */
+/** Returns the product files that no file imports, not even a test. `roots` are exempt. */
 export function orphans(files: readonly SourceFile[], roots: readonly string[]): string[] {
   const imported = new Set([...edgesOf(files).values()].flat());
   const isRoot = (path: string): boolean =>
@@ -95,7 +96,7 @@ export function orphans(files: readonly SourceFile[], roots: readonly string[]):
   return files.map((file) => file.path).filter((path) => !imported.has(path) && !isRoot(path));
 }
 
-/** Folders of which no file can be reached from the roots: code that is shipped and never runs. */
+/** Returns the folders that have no file reachable from the roots. Such folders ship dead code. */
 export function unreachableFolders(files: readonly SourceFile[], roots: readonly string[]): string[] {
   const edges = edgesOf(files);
   const reached = new Set<string>();

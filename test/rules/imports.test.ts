@@ -1,6 +1,6 @@
 /**
- * The layering holds in the sources, type imports included (dependency-cruiser sees only what is left in the JavaScript), and each check fires on a
- * sample that breaks it.
+ * Tests that the sources respect the layering, and that each check flags a violating sample. Unlike
+ * dependency-cruiser, which sees only built JavaScript, this covers type imports.
  */
 
 import * as assert from 'uvu/assert';
@@ -19,9 +19,9 @@ import { readSources, type SourceFile, sourceFile } from './source_file.ts';
 const product = readSources(['src', 'transports']);
 const everything = readSources(['src', 'transports', 'test', 'bench', 'deploy']);
 const ROOTS = ['src/index.ts', 'src/client.ts', 'src/otel.ts', 'src/sim.ts', 'src/cli/', 'src/sim/'];
-/** Where worker threads begin: they are named by a URL. */
+/** Entry points of worker threads. They are loaded by URL, not imported. */
 const WORKERS = ['src/threads/reader_worker.ts', 'src/storage/tables/jobs/job_worker.ts'];
-/** Programs for those who work on the dashboards. */
+/** Entry points of the dashboard development tools. */
 const DASHBOARD_PROGRAMS = ['deploy/grafana/source/main.ts', 'deploy/grafana/picture/main.ts'];
 const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...DASHBOARD_PROGRAMS, 'test/', 'bench/'];
 

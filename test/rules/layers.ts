@@ -1,25 +1,26 @@
 /**
- * Which folder may import which: the one table behind `.dependency-cruiser.cjs` (which sees the built JavaScript) and imports.test.ts (which sees the
- * sources, type imports included).
+ * Defines the allowed imports between folders. `.dependency-cruiser.cjs` applies this table to the built
+ * JavaScript. imports.test.ts applies it to the sources, type imports included.
  *
- * Paths are those of the sources, relative to the project. A path that ends in `/` means everything below it, any other means that file. A layer's own files may
- * always import each other. The most specific row wins: `src/errors.ts` is not "everything in src/".
+ * Paths are source paths relative to the project root. A path that ends in `/` matches everything below it,
+ * and any other path matches one file. Files of the same layer may always import each other. The most
+ * specific row wins, so `src/errors.ts` takes precedence over `src/`.
  */
 export interface Layer {
   readonly name: string;
   /** The files that belong to the layer. */
   readonly paths: readonly string[];
-  /** What its files may import. `everything` is for composition roots. */
+  /** Paths that the layer may import. `everything` is for composition roots. */
   readonly mayImport: readonly string[] | 'everything';
-  /** What its files may import by `import type` only. */
+  /** Paths that the layer may import only with `import type`. */
   readonly mayImportTypes?: readonly string[];
-  /** npm packages it may import; none unless listed. */
+  /** npm packages that the layer may import. Defaults to none. */
   readonly packages?: readonly string[] | 'everything';
-  /** No Node modules, no clock, no randomness, no timers, no promises. */
+  /** If true, the layer may not use Node modules, clocks, randomness, timers or promises. */
   readonly pure?: boolean;
 }
 
-/** What everyone may import; raft only the error type. */
+/** Files that every layer may import. The exception is raft, which may import only the error type. */
 export const FOUNDATION = [
   'src/errors.ts',
   'src/ports.ts',
@@ -46,9 +47,9 @@ const BYTE_STREAMS = [
   'src/streams/net_streams.ts',
   'src/streams/stream_events.ts',
 ];
-/** What hot paths count with. */
+/** Metric instruments for hot paths. */
 const INSTRUMENTS = 'src/observability/metrics/instruments.ts';
-/** What a key is. */
+/** The definition of keys. */
 const KEYSPACE = 'src/kv/model/keyspace.ts';
 /** Requests and responses of the service. */
 const MESSAGES = ['src/wire/messages/'];
@@ -175,7 +176,7 @@ export const LAYERS: readonly Layer[] = [
   },
   {
     name: 'opentelemetry',
-    // The one is given the package's API, the other loads it.
+    // otel.ts loads the package, and otel_tracer.ts receives its API as an argument.
     paths: ['src/otel.ts', 'src/observability/tracing/otel_tracer.ts'],
     mayImport: [
       'src/observability/tracing/',
@@ -242,7 +243,8 @@ export const LAYERS: readonly Layer[] = [
       'src/security/',
       'src/observability/',
       KEYSPACE,
-      // What programs ask for, checked and put into commands: bodies in JSON say the same.
+      // JSON bodies express the same requests as the client API, so they share its validation and command
+      // building.
       'src/client/increment.ts',
       'src/client/requests/key_range.ts',
       'src/client/locks/lease_keeper.ts',
@@ -286,7 +288,7 @@ export const LAYERS: readonly Layer[] = [
       'src/raft/types.ts',
       'src/storage/',
       'src/wire/',
-      // The state at the head of a snapshot.
+      // Defines the state in a snapshot's header.
       'src/node/node_state.ts',
       'src/client/',
     ],
@@ -296,7 +298,7 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'sim checkers',
     paths: ['src/history/'],
-    // How fast the store's clock may run is what its lives are judged by.
+    // The checkers need the store clock's maximum rate to verify TTLs.
     mayImport: ['src/errors.ts', 'src/node/replication/store_clock.ts'],
     pure: true,
   },
@@ -322,7 +324,7 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'dashboards',
     paths: ['deploy/'],
-    // How numbers and text get into an SVG.
+    // Formats numbers and text for SVG.
     mayImport: ['bench/engine/chart.ts'],
   },
   { name: 'tests', paths: ['test/'], mayImport: 'everything', packages: 'everything' },
@@ -334,7 +336,7 @@ function matchLength(path: string, pattern: string): number {
   return matches ? pattern.length : 0;
 }
 
-/** The row that a file falls under; undefined when the table knows nothing of its folder. */
+/** Returns the layer of a file, or undefined if no row matches. */
 export function layerOf(path: string): Layer | undefined {
   let best: Layer | undefined;
   let bestLength = 0;
@@ -350,7 +352,7 @@ export function layerOf(path: string): Layer | undefined {
   return best;
 }
 
-/** Why `from` may not import `to` (both paths of sources), or undefined when it may. */
+/** Returns the reason why source file `from` may not import `to`, or undefined if the import is allowed. */
 export function importProblem(from: string, to: string, typeOnly: boolean): string | undefined {
   const layer = layerOf(from);
   if (layer === undefined) return `${from} is in no layer: give its folder a row in test/rules/layers.ts`;
@@ -363,7 +365,10 @@ export function importProblem(from: string, to: string, typeOnly: boolean): stri
   return `${from}: ${layer.name} may not import ${to}`;
 }
 
-/** Why `from` may not import an npm package or a `node:` module, or undefined when it may. */
+/**
+ * Returns the reason why `from` may not import an npm package or `node:` module, or undefined if the import
+ * is allowed.
+ */
 export function packageProblem(from: string, specifier: string): string | undefined {
   const layer = layerOf(from);
   if (layer === undefined) return `${from} is in no layer: give its folder a row in test/rules/layers.ts`;

@@ -1,8 +1,11 @@
 /**
- * A TypeScript source as the rules see it: which characters are code, comment or literal, and what it imports.
+ * Scans a TypeScript source for the rules. Classifies each character as code, comment or literal, and lists
+ * the imports.
  *
- * The scanner knows comments, strings, templates (with code inside `${}`) and regular expressions; it needs no compiler. Invariant: every view has the same length
- * and the same line breaks as the text, so an offset in one is an offset in all.
+ * The scanner needs no compiler. It recognizes comments, strings, templates (with code inside `${}`) and
+ * regular expressions.
+ *
+ * Invariant: every view has the same length and line breaks as the text, so an offset is valid in all views.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, posix, relative, sep } from 'node:path';
@@ -16,7 +19,7 @@ const LITERAL = 2;
 
 export interface Import {
   readonly specifier: string;
-  /** True when nothing of it is left in the built JavaScript. */
+  /** True if the compiler erases the import. */
   readonly typeOnly: boolean;
   readonly line: number;
 }
@@ -32,16 +35,16 @@ export interface SourceFile {
   readonly imports: readonly Import[];
 }
 
-/** A `/` after one of these begins a regular expression, after anything else it divides. */
+/** A `/` after one of these tokens starts a regular expression. Otherwise it is a division. */
 const REGEX_MAY_FOLLOW =
   /(?:^|[(,=:[!&|?{};+\-*%~^<>]|\b(?:return|typeof|case|in|of|do|else|void|throw|await))$/;
 
 function classify(text: string): Uint8Array {
   const kinds = new Uint8Array(text.length);
-  /** Open templates: how many braces were open when each one's `${` began. */
+  /** For each open template, the brace depth at its `${`. */
   const templates: number[] = [];
   let braces = 0;
-  /** Where the last character of code stands that is no white space. */
+  /** Offset of the last non-whitespace code character. */
   let last = -1;
   let i = 0;
   const mark = (end: number, kind: number): void => {
@@ -113,7 +116,7 @@ export function lineAt(text: string, offset: number): number {
   return line;
 }
 
-/** Statements that name a module; the quotes are code, what is between them is a blanked literal. */
+/** Matches imports and re-exports in the code view, where the specifier between the quotes is blanked out. */
 const IMPORT_PATTERN =
   /\b(?:(import|export)\b(\s+type\b)?([^'"`;]*?)\bfrom\s*|(import)\s*\(?\s*)(['"])( *)\5/g;
 
@@ -131,7 +134,7 @@ function findImports(text: string, code: string): Import[] {
   return imports;
 }
 
-/** Reads a source from its text. */
+/** Scans source text into a `SourceFile`. */
 export function sourceFile(path: string, text: string): SourceFile {
   const kinds = classify(text);
   const code = blank(text, kinds, (kind) => kind !== CODE);
@@ -139,7 +142,7 @@ export function sourceFile(path: string, text: string): SourceFile {
   return { path, text, code, commentedCode, imports: findImports(text, code) };
 }
 
-/** The project's own TypeScript sources below the given folders, in order of their paths. */
+/** Reads the TypeScript sources under the given folders, sorted by path. */
 export function readSources(folders: readonly string[]): SourceFile[] {
   const files: SourceFile[] = [];
   for (const folder of folders) {
@@ -153,7 +156,7 @@ export function readSources(folders: readonly string[]): SourceFile[] {
   return files.sort((a, b) => (a.path < b.path ? -1 : 1));
 }
 
-/** The source that a relative import means; undefined for packages and `node:` modules. */
+/** Resolves a relative import to a source path. Returns undefined for packages and `node:` modules. */
 export function resolveImport(from: string, specifier: string): string | undefined {
   return specifier.startsWith('.') ? posix.join(posix.dirname(from), specifier) : undefined;
 }

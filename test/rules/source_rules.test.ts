@@ -1,4 +1,4 @@
-/** The rules of the sources hold, and each of them fires on a sample that breaks it. */
+/** Tests that the project satisfies the source rules, and that each rule flags a violating sample. */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
@@ -23,7 +23,7 @@ import {
 
 const at = (path: string, text: string): SourceFile => sourceFile(path, text);
 
-/** Each sample alone must be found once by the rule. */
+/** Asserts that the rule reports exactly one violation for each sample. */
 function fires(rule: Rule, path: string, samples: readonly string[]): void {
   for (const sample of samples) assert.is(rule(at(path, sample)).length, 1, `must fire: ${path}: ${sample}`);
 }

@@ -1,6 +1,6 @@
 /**
- * What every source must keep to beyond what the compiler and the linter see. Each rule takes one source and gives its problems as `path:line: why`;
- * source_rules.test.ts shows that each rule fires, and runs them all over the project.
+ * Source rules that the compiler and the linter do not enforce. Each rule takes one source and returns its
+ * violations as `path:line: why`. source_rules.test.ts tests each rule and runs them all over the project.
  */
 import { layerOf } from './layers.ts';
 import { lineAt, type SourceFile } from './source_file.ts';
@@ -17,11 +17,11 @@ function findAll(file: SourceFile, view: string, pattern: RegExp, why: (match: s
 
 const isProduct = (path: string): boolean => path.startsWith('src/') || path.startsWith('transports/');
 
-/** Names of globals that reach time, chance, the outside or another turn of the event loop. Not after a dot: methods may be called so. */
+/** Matches globals that involve time, randomness, I/O or asynchrony. Ignores methods of the same name. */
 const IMPURE =
   /(?<![.\w$])(?:Date|performance|crypto|setTimeout|setInterval|setImmediate|queueMicrotask|Promise|async|await|process|console|globalThis|fetch|Atomics)\b(?!\s*[?:]\s)|\bMath\.random\b/g;
 
-/** Consensus and the state machine are synchronous functions of what they are given. */
+/** Consensus and the state machine must be pure, synchronous functions of their inputs. */
 export const pureFolders: Rule = (file) =>
   layerOf(file.path)?.pure === true
     ? findAll(file, file.code, IMPURE, (name) => `${name} in a pure folder`)
@@ -30,7 +30,7 @@ export const pureFolders: Rule = (file) =>
 const TIME_AND_CHANCE =
   /\bDate\.now\b|\bnew Date\(\s*\)|\bMath\.random\b|\bperformance\.now\b|\bAbortSignal\.timeout\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID)\s*\(/g;
 
-/** The real disk is a port itself, as real_ports.ts is: it may name its temporary files as it likes. */
+/** Files that implement ports. The real disk is one, so it may use random names for temporary files. */
 const REAL_PORTS = new Set([
   'src/real_ports.ts',
   'src/storage/disk/node_disk.ts',
@@ -38,7 +38,7 @@ const REAL_PORTS = new Set([
   'src/storage/disk/lock_socket.ts',
 ]);
 
-/** The shell takes time and chance through ports, so that the simulator runs the real code. */
+/** Product code must get time and randomness through ports, so that the simulator can run it unchanged. */
 export const portsOnly: Rule = (file) => {
   if (!isProduct(file.path) || layerOf(file.path)?.mayImport === 'everything') return [];
   if (REAL_PORTS.has(file.path)) return [];
@@ -50,7 +50,10 @@ const REAL_WORLD =
 
 const HARMLESS_MODULES = new Set(['node:zlib', 'node:fs', 'node:path', 'node:url', 'node:crypto']);
 
-/** What no simulated node or client runs: the programs, this process's own ports, and what needs threads, sockets or another process. */
+/**
+ * Code that the simulator never runs: entry points, the real ports, and code that needs threads, sockets or
+ * other processes.
+ */
 const NOT_SIMULATED = [
   'src/backup/',
   'src/certificates/',
@@ -86,13 +89,14 @@ const NOT_SIMULATED = [
   'src/storage/tables/jobs/worker_runner.ts',
   'src/threads/',
   'src/tls/',
-  // The one place where the simulator meets the real event loop.
+  // The only simulator file that uses the real event loop.
   'src/sim/core/scheduler.ts',
 ];
 
 /**
- * What the simulator runs must give the same every time: nothing of the real world but its ports, nothing that depends on when garbage is collected or on the
- * language of the machine. Type imports are free; `node:fs` and the names of files are there to load the WebAssembly, `node:crypto` to hash.
+ * Simulated code must be deterministic. It may reach the environment only through ports, and must not depend
+ * on GC timing or the locale. Type imports are allowed. So are `node:fs` and the path modules for loading
+ * WebAssembly, and `node:crypto` for hashing.
  */
 export const simulated: Rule = (file) => {
   if (!file.path.startsWith('src/')) return [];
@@ -111,7 +115,7 @@ export const simulated: Rule = (file) => {
 
 const ANY_TYPE = /(?:(?::|\bas\b|<|\|)\s*any\b(?=\s*(?:[;,)=[\]>|&{]|$)))|,\s*any\s*>/gm;
 
-/** A type that is given up checks nothing. */
+/** Forbids `any` and directives that suppress type errors. */
 export const noAny: Rule = (file) => [
   ...findAll(file, file.code, ANY_TYPE, () => '`any` gives the type up'),
   ...findAll(
@@ -126,23 +130,23 @@ const IMPORT_STATEMENT = /\bimport\b[^;]*;/g;
 const RE_EXPORT = /\bexport\s+(?:type\s+)?(?:\*[^;]*|\{[^}]*\}[^;]*);/g;
 const BUILT_IN = /\bfrom\s*'node:/;
 
-/** What the package is imported by. */
+/** The package's entry points. */
 const ENTRIES = new Set(['src/index.ts', 'src/client.ts', 'src/otel.ts', 'src/sim.ts', 'assembly/index.ts']);
 
-/** One imports the file that has the thing; only the package's entries speak for others. */
+/** Forbids barrel files, except for the package's entry points. Import from the declaring file instead. */
 export const noBarrel: Rule = (file) => {
   if (ENTRIES.has(file.path)) return [];
   const problems = findAll(file, file.code, /\bexport\s+(?:type\s+)?\*/g, () => '`export *` makes a barrel');
   const rest = file.code.replace(IMPORT_STATEMENT, '').replace(RE_EXPORT, '');
   const exportsSomething = /\bexport\b/.test(file.code);
-  // A file may give a built-in of Node the name under which the project uses it.
+  // A file may re-export a Node built-in under the project's name for it.
   if (exportsSomething && rest.trim() === '' && !BUILT_IN.test(file.text))
     problems.push(`${file.path}:1: nothing but re-exports`);
   if (/(?:^|\/)index\.ts$/.test(file.path)) problems.push(`${file.path}:1: a folder has no index`);
   return problems;
 };
 
-/** A file that fits in the head. */
+/** Limits product files to `MAX_LINES` lines, to keep them readable. */
 export const lineLimit: Rule = (file) => {
   if (!isProduct(file.path) && !file.path.startsWith('assembly/')) return [];
   const lines = file.text.split('\n').length - (file.text.endsWith('\n') ? 1 : 0);
@@ -164,7 +168,7 @@ export const commentWidth: Rule = (file) => {
     );
 };
 
-/** Purpose and invariants stand first. */
+/** Every file must open with a comment on its purpose and invariants. */
 export const opensWithComment: Rule = (file) =>
   /^(?:#![^\n]*\n)?\s*\/[/*]/.test(file.text) ? [] : [`${file.path}:1: does not open with a comment`];
 
@@ -174,7 +178,7 @@ const VAGUE = new Set(
   ),
 );
 
-/** A file is named after the one thing in it. */
+/** File names must be lower_case and free of vague words. */
 export const fileNames: Rule = (file) => {
   const words = file.path.split(/[/_.-]/);
   const problems = words
@@ -189,7 +193,10 @@ export const fileNames: Rule = (file) => {
 const EMPTY_CATCH = /\bcatch\s*(?:\([^)]*\)\s*)?\{\s*\}/g;
 const SWALLOWED = /\.catch\(\s*(?:\(\s*\w*\s*\)|\w+)\s*=>\s*(?:\{\s*\}|undefined|null|void 0)\s*\)/g;
 
-/** An error that is dropped must say why that is right: in the empty block, or above the line that drops a rejection. */
+/**
+ * A swallowed error needs a comment with the reason, either in the empty block or above the line that ignores
+ * the rejection.
+ */
 export const noSilentCatch: Rule = (file) => {
   const problems = findAll(file, file.commentedCode, EMPTY_CATCH, () => 'empty catch');
   if (!isProduct(file.path)) return problems;
@@ -202,13 +209,13 @@ export const noSilentCatch: Rule = (file) => {
   return problems;
 };
 
-/** A test that is left out on the quiet proves nothing; uvu's `.only` hides all others. */
+/** Forbids `.skip` and `.only`, which silently disable tests. */
 export const noHiddenTests: Rule = (file) =>
   file.path.startsWith('test/')
     ? findAll(file, file.code, /\btest\.(?:only|skip)\b/g, (name) => `${name} leaves tests out`)
     : [];
 
-/** For folders of TypeScript. */
+/** Rules for TypeScript folders. */
 export const SOURCE_RULES: readonly Rule[] = [
   pureFolders,
   portsOnly,
@@ -223,5 +230,5 @@ export const SOURCE_RULES: readonly Rule[] = [
   noHiddenTests,
 ];
 
-/** For assembly/, which is another language: `any` and `catch` do not exist there. */
+/** Rules for assembly/. AssemblyScript has no `any` or `catch`. */
 export const ASSEMBLY_RULES: readonly Rule[] = [lineLimit, commentWidth, opensWithComment, fileNames];

@@ -1,4 +1,7 @@
-/** Clients of every kind against three nodes with everything on, while certificates, their authority and the key of the tokens are replaced: no call fails. */
+/**
+ * Runs every kind of client against three nodes with all security features enabled. No call may fail while
+ * the certificates, the CA and the token signing key are rotated.
+ */
 // needs: etcdctl
 import { execFile } from 'node:child_process';
 import type { X509Certificate } from 'node:crypto';
@@ -39,7 +42,7 @@ const etcdClient = ({ certFile, keyFile }: Files): Etcd3 =>
     auth: { username: 'app', password: PASSWORD },
   });
 
-/** Calls of one client, one after another, until it is stopped; what fails is kept. */
+/** Makes sequential calls until stopped, and records the failures. */
 class Load {
   readonly failures: string[] = [];
   calls = 0;
@@ -70,7 +73,7 @@ const writeAndRead =
     assert.is(Buffer.from(found ?? '').toString(), String(n));
   };
 
-/** The certificate that each node shows to a new client. */
+/** Returns the certificate that each node presents to a new client. */
 function shown(files: Files): Promise<X509Certificate[]> {
   return Promise.all(
     trio.endpoints.map(async (endpoint) => {
@@ -99,7 +102,7 @@ if (binaries !== undefined) {
     const etcdctl = new Etcdctl(binaries.etcdctl, urls, [...flags, '--user', `app:${PASSWORD}`]);
     assert.equal(await etcdctl.lines(['put', 'app/etcdctl', 'a']), ['OK']);
     assert.match(await etcdctl.failure(['put', 'elsewhere', 'a']), 'permission denied');
-    // The certificate names the user where no password is given.
+    // Without a password, the client certificate identifies the user.
     const named = new Etcdctl(binaries.etcdctl, urls, flags);
     assert.equal(await named.lines(['get', 'app/etcdctl', '--print-value-only']), ['a']);
 
@@ -138,25 +141,25 @@ if (binaries !== undefined) {
     const first = trio.authority;
     const second = newAuthority('second');
 
-    // The certificates of the nodes, by the same authority.
+    // Rotate the node certificates under the same CA.
     const [before] = await shown(trio.issueClient('watcher'));
     for (const id of [1, 2, 3]) trio.issueNode(id);
     await whenShown('new certificates', (one) => one.serialNumber !== before?.serialNumber);
 
-    // The key of the tokens.
+    // Rotate the token signing key.
     const key = newSigningKey();
     trio.sign(key);
     const endMs = Date.now() + 6_000;
     await eventually('the tokens of the first key to end', () => (Date.now() > endMs ? true : undefined));
     trio.trustOnly(key);
 
-    // The authority: both are trusted, then everybody gets a certificate of the second, then the first goes.
+    // Rotate the CA: trust both, reissue all certificates from the new one, then remove the old one.
     trio.trust([first, second]);
     trio.useAuthority(second);
     for (const id of [1, 2, 3]) trio.issueNode(id);
     trio.issueClient('app');
     await whenShown('certificates of the new authority', (one) => one.issuer.includes('second'));
-    // This client does not read its files again: its program is started again before the first authority goes.
+    // This client does not reload its certificate files, so restart it when the old CA is removed.
     await loads.pop()!.stop();
     npm.close();
     trio.trust([second]);

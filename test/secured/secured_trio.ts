@@ -1,5 +1,6 @@
 /**
- * Three nodes with everything on: mutual TLS for clients and between nodes, users and rights, JWT, an audit log. Their certificates, authorities and keys are files that a test replaces.
+ * A three-node cluster with all security features: mutual TLS for clients and peers, users and permissions,
+ * JWT and an audit log. Certificates, CAs and keys are files that a test can replace.
  */
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs';
@@ -16,7 +17,7 @@ const IDS = [1, 2, 3] as const;
 const HOST = '127.0.0.1';
 export const PASSWORD = 'correct horse';
 const TOKEN_SECONDS = 5;
-/** The machine of a test may be busy with others. */
+/** Generous, because other tests may load the machine. */
 const CALL_LIMIT_MS = 20_000;
 
 export interface Files {
@@ -60,12 +61,12 @@ export class SecuredTrio {
     return this.#authority;
   }
 
-  /** Signs with another authority from now on. It has to be trusted first. */
+  /** Signs future certificates with another CA, which must already be trusted. */
   useAuthority(authority: CertificateAndKey): void {
     this.#authority = authority;
   }
 
-  /** Nodes and clients take certificates of these authorities, and of no others. */
+  /** Makes nodes and clients trust exactly these CAs. */
   trust(authorities: readonly CertificateAndKey[]): void {
     writeFileSync(this.caFile, authorities.map(({ certificatePem }) => certificatePem).join(''));
   }
@@ -79,7 +80,9 @@ export class SecuredTrio {
     return this.#issue(`client-${user}`, { commonName: user, usage: 'client' });
   }
 
-  /** New tokens are signed with this key; those of earlier ones hold as long as `trustOnly` has not been called. */
+  /**
+   * Signs new tokens with this key. Tokens signed with earlier keys stay valid until `trustOnly` is called.
+   */
   sign(key: SigningKey): void {
     appendFileSync(this.jwtFile, key.publicPem);
     writeFileSync(this.jwtKeyFile, key.privatePem, { mode: 0o600 });
@@ -89,7 +92,10 @@ export class SecuredTrio {
     writeFileSync(this.jwtFile, key.publicPem);
   }
 
-  /** A store of a user who has a certificate, and a password where rights are enforced already. */
+  /**
+   * Connects with a client certificate for `user`. Pass the password in `more` once authentication is
+   * enabled.
+   */
   connect(user: string, more: Partial<ConnectOptions> = {}): Promise<Store> {
     const { endpoints, caFile } = this;
     const tls = { caFile, ...this.issueClient(user) };
@@ -152,7 +158,9 @@ export function newSigningKey(): SigningKey {
   return { publicPem: pem(publicKey, 'spki'), privatePem: pem(privateKey, 'pkcs8') };
 }
 
-/** The users root, and app, who may do everything below `app/`. */
+/**
+ * Creates the users root and app, and enables authentication. The user app may read and write under `app/`.
+ */
 async function enforceRights({ auth }: Store): Promise<void> {
   await auth.addUser('root', PASSWORD);
   await auth.grantRole('root', 'root');

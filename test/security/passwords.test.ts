@@ -1,4 +1,4 @@
-/** Hashes of passwords: what they hold, what they check, and what they cost whom. */
+/** Tests password hashes: format, verification and computational cost. */
 
 import * as assert from 'uvu/assert';
 import { MAX_PASSWORD_BYTES, SALT_BYTES, ScryptPasswords } from '../../src/security/passwords.ts';

@@ -1,4 +1,4 @@
-/** Tokens live on by use. */
+/** Tests that using a token extends its lifetime. */
 import * as assert from 'uvu/assert';
 import { SlidingTokenCache } from '../../src/security/sliding_token_cache.ts';
 import { signToken } from '../../src/security/tokens.ts';

@@ -1,4 +1,4 @@
-/** Tokens: signed, for a time, and nothing else passes for one. */
+/** Tests token signing, expiry and the rejection of invalid tokens. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { MAX_TOKEN_LENGTH, readToken, signToken } from '../../src/security/tokens.ts';

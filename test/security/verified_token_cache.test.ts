@@ -1,11 +1,14 @@
-/** Checks of tokens are made once, and what they found is bounded. */
+/** Tests that the cache verifies each token only once and has a bounded size. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { VerifiedTokenCache } from '../../src/security/verified_token_cache.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
-/** Tokens end at 100; those that begin with x are refused. */
+/**
+ * Returns a cache that records its verifications. Tokens expire at 100 ms, and those starting with x are
+ * rejected.
+ */
 function counted(): {
   readonly checks: string[];
   readonly tokens: VerifiedTokenCache<{ expiresAtMs: number }>;

@@ -1,4 +1,7 @@
-/** What a server keeps from others: passwords that are guessed are refused at every door, and a data directory that others can read is named at the start. */
+/**
+ * Tests that every door rate-limits password guessing, and that the server warns at startup if other users
+ * can read its data directory.
+ */
 import { chmodSync, mkdirSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Etcd3 } from 'etcd3';
@@ -29,7 +32,7 @@ test.before(async () => {
 });
 test.after(() => server.stop());
 
-/** What each door says to a login. */
+/** For each door, a function that logs in and returns the response as text. */
 const LOGINS: Readonly<Record<string, (user: string, password: string) => Promise<string>>> = {
   async rest(user, password) {
     const authorization = `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`;
@@ -66,7 +69,7 @@ const LOGINS: Readonly<Record<string, (user: string, password: string) => Promis
   },
 };
 
-/** A refusal in each door's words; REST says when to come back, too. */
+/** The rate-limit error of each door. REST also sends Retry-After. */
 const REFUSALS: Readonly<Record<string, RegExp>> = {
   rest: /^429 [1-5] .*"RATE_LIMITED"/,
   json: /too many requests/,
@@ -76,7 +79,7 @@ const REFUSALS: Readonly<Record<string, RegExp>> = {
 
 for (const [name, login] of Object.entries(LOGINS))
   test(`wrong passwords are refused unchecked after some have failed: ${name}`, async () => {
-    // Whether there is such a user makes no difference.
+    // The limit applies whether or not the user exists.
     const user = name === 'rest' ? 'ann' : `nobody-${name}`;
     for (let i = 0; i < ALLOWED; i++) assert.not.match(await login(user, 'wrong'), REFUSALS[name]!);
     assert.match(await login(user, 'right'), REFUSALS[name]!);

@@ -1,4 +1,7 @@
-/** What a node that joins tells the members of itself, how its way to them is tried, and what the log says of peers out of reach. */
+/**
+ * Tests the addresses that a joining node advertises, its connectivity probes, and the log messages about
+ * unreachable peers.
+ */
 import { type AddressInfo, createServer } from 'node:net';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -75,7 +78,7 @@ test('a probe tells the member that it looks for from another one, and from nobo
     await member.close();
   }
   assert.equal(heard, []);
-  // Whoever is there is no node.
+  // The listener is not a Kvorum node.
   const stranger = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve) => stranger.listen(0, '127.0.0.1', resolve));
   const { port } = stranger.address() as AddressInfo;
@@ -95,7 +98,7 @@ test('a peer that stays out of reach is one line in the log, with the address th
   };
   for (; nowMs < 60_000; nowMs += 1_000) fail('a:1');
   assert.equal(logger.of('warn'), ['node 2 cannot be reached at a:1; trying again']);
-  // Another address has its own time, and so has a peer that was there.
+  // The warning delay restarts when the address changes, and after the peer has been reachable.
   fail('b:1');
   assert.is(logger.of('warn').length, 1);
   const back = (): void => reports.onEvent({ type: 'connected', peer: 2, address: 'b:1' });

@@ -1,4 +1,4 @@
-/** What the leader knows of silent members stands in its metrics, by their ids. */
+/** Tests that the leader's metrics report unresponsive members by id. */
 import * as assert from 'uvu/assert';
 import { MetricsRegistry } from '../../src/observability/metrics/registry.ts';
 import { prometheusText } from '../../src/observability/metrics/text_format.ts';

@@ -1,4 +1,7 @@
-/** `/metrics` of a real server: its numbers follow what clients do, and docs/metrics.md lists what is there. */
+/**
+ * Tests `/metrics` on a real server. The values must reflect client activity, and docs/metrics.md must list
+ * the metrics.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -115,7 +118,7 @@ test('calls over gRPC that began less those that ended are the open streams', as
 
 test('a flush moves the counters of storage, under their old names as well', async () => {
   const before = await scrape();
-  // Whoever asks for a snapshot gets what is flushed.
+  // Requesting a snapshot forces a flush.
   await server.service.snapshot();
   const now = await scrape();
   for (const name of [

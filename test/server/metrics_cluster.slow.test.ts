@@ -1,5 +1,6 @@
 /**
- * The meaning of etcd's names on three real nodes, one of which is killed and comes back; and what promtool says of the page.
+ * Tests the etcd-compatible metrics on three real nodes while one is killed and restarted. Also validates the
+ * output with promtool.
  */
 // needs: promtool
 // waits: for elections, and for nodes that do not answer
@@ -97,7 +98,7 @@ test('when the leader dies the others see another one, and cannot send to the de
   const failed = `etcd_network_peer_sent_failures_total{To="${living}"}`;
   assert.is(now.value(failed), before.get(next)!.value(failed), 'the living one is reached');
 
-  // Of the two one more goes: nobody leads, writes fail, and the alert "no leader" fires.
+  // Kill a second node. The cluster loses its leader, writes fail and the "no leader" alert fires.
   await trio.end(living, 'SIGKILL');
   const alone = await eventually('the last node to step down', async () => {
     const one = await scrape(next);

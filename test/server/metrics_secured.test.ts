@@ -1,4 +1,7 @@
-/** `/metrics` of a server with TLS and users: whoever may connect may read it, and it holds nothing of theirs. */
+/**
+ * Tests `/metrics` with TLS and authentication enabled. Any client that can connect may read it, and it
+ * exposes no user data.
+ */
 import { X509Certificate } from 'node:crypto';
 import { request } from 'node:https';
 import { join } from 'node:path';
@@ -34,7 +37,7 @@ test.after(async () => {
   certificates.remove();
 });
 
-/** Without a token or a certificate. */
+/** Fetches `/metrics` without a client certificate, and by default without a token. */
 function scrape(headers: Record<string, string> = {}): Promise<{ status: number | undefined; body: string }> {
   return new Promise((resolve, reject) => {
     const url = `https://${server.clientAddress}/metrics`;

@@ -1,4 +1,8 @@
-/** A running cluster goes from plain connections to TLS and back, and changes its authority and all certificates on the way. Clients write and read all the time: no call fails, and the history is linearizable. */
+/**
+ * Switches a running cluster from plaintext peer connections to TLS and back, rotating the CA and all
+ * certificates in between. Clients write and read throughout. No call may fail, and the history must be
+ * linearizable.
+ */
 import { copyFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -33,7 +37,7 @@ class RunningCluster {
   readonly directory = temporaryDirectory();
   readonly loggers = new Map<number, RecordedLogger>();
   readonly servers = new Map<number, Server>();
-  /** Of all nodes, in the order of time. */
+  /** Warnings from all nodes, in chronological order. */
   readonly warnings: string[] = [];
   readonly #members: Member[];
 
@@ -53,7 +57,7 @@ class RunningCluster {
     return join(this.directory, `${id}-${kind}.pem`);
   }
 
-  /** Every node gets a new certificate of that authority. */
+  /** Issues every node a new certificate from `authority`. */
   issue(authority: (typeof authorities)[number]): void {
     for (const id of IDS) {
       const made = authority.issue(`node-${id}`, {
@@ -96,7 +100,7 @@ class RunningCluster {
     this.servers.set(id, server);
   }
 
-  /** A node that has no id yet joins with a certificate for its host, and gets the log. */
+  /** Joins a node whose certificate has a host but no node id, and checks that it receives the log. */
   async join(authority: (typeof authorities)[number]): Promise<void> {
     const made = authority.issue('joins', { usage: 'node', hosts: ['127.0.0.1'], uris: ['kvorum://main'] });
     const peerTls = {
@@ -124,7 +128,7 @@ class RunningCluster {
     await server.stop();
   }
 
-  /** Restarts one node after the other. */
+  /** Switches the TLS mode with a rolling restart. */
   async switchTo(mode: Mode): Promise<void> {
     for (const id of IDS) {
       await this.servers.get(id)?.stop();
@@ -138,7 +142,7 @@ class RunningCluster {
     }
   }
 
-  /** Waits until every node has read its files again and renewed its connections. */
+  /** Waits until every node has reloaded its certificates and renewed its connections. */
   async renewed(rounds: number): Promise<void> {
     for (const [id, logger] of this.loggers)
       await eventually(`node ${id} has read its files`, () => {
@@ -151,7 +155,7 @@ class RunningCluster {
     return [...this.servers.values()].map(({ service }) => service.status().term);
   }
 
-  /** What node 1 says to somebody who comes without TLS. */
+  /** Probes node 1 without TLS. Returns 'welcome' or the error message. */
   async answerToPlain(): Promise<string> {
     const way = new TcpConnector({ listen: '127.0.0.1:0' });
     const { clusterId } = this.servers.get(1)!;
@@ -164,7 +168,7 @@ class RunningCluster {
   }
 }
 
-/** Writes and reads by turns until `stop`, and keeps the history. */
+/** Alternates writes and reads until `stop`, and records the history. */
 class RecordedClient {
   readonly failures: unknown[] = [];
   readonly #done: Promise<void>;
@@ -201,7 +205,7 @@ test('a cluster moves to TLS, to another authority and back, and no call fails',
   await Promise.all(IDS.map((id) => cluster.start(id, 'off')));
   await Promise.all([...cluster.servers.values()].map((server) => server.whenLed(30_000)));
   const history: HistoryEvent[] = [];
-  // One that knows all nodes, and one for each node: followers pass on what they are asked.
+  // Vary the endpoint order between clients. Followers forward the requests that they receive.
   const endpoints = [cluster.endpoints, cluster.endpoints.toReversed(), cluster.endpoints];
   const stores = await Promise.all(endpoints.map((some) => connect({ endpoints: some, timeoutMs: 15_000 })));
   const clients = stores.map((store, process) => new RecordedClient(store, process, history));

@@ -1,4 +1,7 @@
-/** The port for probes of a real server: open from the first moment to the last, without TLS and users, and what it shows while the server stops. */
+/**
+ * Tests the health probe port of a real server, including its responses during shutdown. The port is open for
+ * the server's whole lifetime and needs no TLS or authentication.
+ */
 // waits: for a founder that has nobody yet, and for clients that are given time to leave
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -17,7 +20,7 @@ const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListe
 
 interface Probed {
   readonly start: (more?: Partial<ServerOptions>) => Promise<Server>;
-  /** The status of a page, and its text. */
+  /** Requests a path and returns the HTTP status and body. */
   readonly ask: (path: string, method?: string) => Promise<readonly [number, string]>;
 }
 

@@ -1,4 +1,4 @@
-/** Ids of requests: in answers over HTTP/1.1 and HTTP/2, and in the audit log. */
+/** Tests request ids in HTTP/1.1 and HTTP/2 responses and in the audit log. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { connect } from 'node:http2';
 import { join } from 'node:path';

@@ -1,7 +1,7 @@
 /** Reads `/metrics` of a node, as Prometheus does. */
 export class Scrape {
   readonly text: string;
-  /** By name and labels, as they stand in the text. */
+  /** Sample values, keyed by name and labels exactly as they appear in the text. */
   readonly values: ReadonlyMap<string, number>;
 
   constructor(text: string) {
@@ -21,19 +21,19 @@ export class Scrape {
     return new Scrape(await answer.text());
   }
 
-  /** NaN: it is not there. */
+  /** Returns NaN if the sample is missing. */
   value(name: string): number {
     return this.values.get(name) ?? Number.NaN;
   }
 
-  /** Of all samples of a family. */
+  /** Sums all samples of a metric family. */
   sum(family: string): number {
     let sum = 0;
     for (const [name, value] of this.values) if (name.split('{')[0] === family) sum += value;
     return sum;
   }
 
-  /** Meaning, type and the names of labels, by family. */
+  /** Returns the help text, type and label names of each metric family. */
   families(): Map<string, { readonly help: string; readonly type: string; readonly labels: string[] }> {
     const families = new Map<string, { help: string; type: string; labels: string[] }>();
     for (const [, name = '', help = '', type = ''] of this.text.matchAll(

@@ -1,4 +1,4 @@
-/** What the log says of a slow call: where its time went, and who asked. */
+/** Tests that the slow-call log reports the time per stage and the caller. */
 import * as assert from 'uvu/assert';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
 import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';

@@ -1,4 +1,4 @@
-/** How busy a node is with its clients, as it tells in its status. */
+/** Tests the client call statistics that a node reports in its status. */
 import * as assert from 'uvu/assert';
 import { activityCount, activityLatencyMs, CallActivity } from '../../src/service/call_activity.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';

@@ -1,4 +1,4 @@
-/** Limits by user and address, on a clock of the test: requests a second, and logins that fail. */
+/** Tests the per-user and per-address limits on request rate and failed logins, with a fake clock. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { Identity } from '../../src/security/identity.ts';
@@ -13,7 +13,7 @@ const MINUTE = 60_000;
 const userNamed = (user: string): Identity => ({ user, generation: 1, expiresAtMs: 0 });
 const from = (remoteAddress: string | undefined): Caller => callerOf('rest', { remoteAddress });
 
-/** How long a refused call has to wait; 0: it is let through. */
+/** Returns the retry delay of a rate-limited call, or 0 if the call is admitted. */
 function waitOf(begin: () => void): number {
   try {
     begin();
@@ -32,7 +32,7 @@ class Requests {
   constructor(userRequestsPerSecond: number, addressRequestsPerSecond: number) {
     this.#rates = new CallerRateLimiter({ userRequestsPerSecond, addressRequestsPerSecond });
   }
-  /** How many of a hundred are let through. */
+  /** Makes 100 calls and returns how many are admitted. */
   passed(user: string | undefined, address: string | undefined, operation = 'get'): number {
     const identity = user === undefined ? undefined : userNamed(user);
     const call = { operation, identity, caller: from(address), request: {}, startedMs: this.nowMs };
@@ -95,14 +95,14 @@ class Logins {
       code === undefined ? undefined : new KvError(code, ''),
     );
   }
-  /** How long it has to wait; 0: the password was checked. */
+  /** Attempts a login. Returns the retry delay in ms, or 0 if the password was checked. */
   try(user: string, address: string | undefined, right = false): number {
     const call = this.call(user, address);
     const waitMs = this.begin(call);
     if (waitMs === 0) this.end(call, right ? undefined : 'AUTH_FAILED');
     return waitMs;
   }
-  /** How many wrong passwords are checked before one is refused. */
+  /** Returns how many wrong passwords are checked before the rate limit applies. */
   guesses(user: string, address: string | undefined, most = 1_000): number {
     let count = 0;
     while (count < most && this.try(user, address) === 0) count++;

@@ -1,4 +1,4 @@
-/** Where the time of a write went, from the times of its stages. */
+/** Tests how the latency breakdown of a write is derived from its stage timestamps. */
 import * as assert from 'uvu/assert';
 import { stageTimes } from '../../src/service/write_stages.ts';
 import { test } from '../suite.ts';

@@ -1,4 +1,4 @@
-/** Secrets among the settings: whoever shows settings hides them, and each can come from a file. */
+/** Tests that secret settings are redacted in all output and can be read from files. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -49,7 +49,7 @@ test('settings that are called passwords or secrets, or have a file beside them,
 
 test('no secret is printed with the settings in force, wherever it was given', () => {
   for (const { section, name, value } of marked) {
-    // It takes no address with a password: the next test has its error.
+    // `jwks` rejects URLs that contain a password. The next test covers that error.
     if (name === 'jwks') continue;
     const file = { settings: { [section]: { [name]: value } }, locationOf: () => 'kvorum.yaml' };
     for (const source of [file, environmentSettings({ [variableOf(section, name)]: value })]) {
@@ -64,7 +64,7 @@ test('no secret is printed with the settings in force, wherever it was given', (
 test('no error repeats a secret, whatever is wrong with it', () => {
   for (const { section, name, value } of marked)
     for (const wrong of [[value], { value }, '']) {
-      // The wrong setting beside it is what makes an empty text one.
+      // The invalid `cluster` setting forces an error even if the secret is an empty string.
       const input = { [section]: { [name]: wrong, cluster: 'a b' } };
       assert.not.match(refusal(input), SECRET);
     }

@@ -1,9 +1,11 @@
 /**
- * Rights that come and go while users write, read and watch and nodes crash and are cut off: nothing goes through without a right at its moment.
+ * Revokes and grants a permission while users write, read and watch, and while nodes crash or are
+ * partitioned. No operation may succeed without the permission.
  *
- * The administrator withdraws a right, waits for the answer, and writes a mark; later it writes another and grants the right again. Between the revisions of the two marks the user has no right:
- * a write of the user's with such a revision, a read that was begun and answered in that time, an event of such a revision, each is a violation. That the checker sees one is shown on a store that
- * does not look at rights when it applies.
+ * The administrator revokes the permission, waits for the response and writes a marker key. Later it writes a
+ * second marker and grants the permission again. A user's write or watch event with a revision between the
+ * markers is a violation. So is a successful read that starts and ends in that interval. A store that skips
+ * permission checks at apply time shows that the checker detects violations.
  */
 
 import * as assert from 'uvu/assert';
@@ -16,16 +18,19 @@ const ROUNDS = 6;
 const USERS = ['ann1', 'ann2', 'ann3'];
 
 interface Seen {
-  /** Revisions between which the user had no right. */
+  /** Revision intervals in which the user had no permission. */
   readonly denied: [number, number][];
   readonly written: number[];
   readonly watched: number[];
-  /** Reads that were begun and answered while there was no right. */
+  /** Number of reads that started and succeeded while the permission was revoked. */
   readsDenied: number;
   refusals: number;
 }
 
-/** Repeats what a fault cut short. `done`: refusals that say that an attempt before has done it. */
+/**
+ * Retries a call that a fault interrupted. `done` is the error code which means that an earlier attempt
+ * succeeded.
+ */
 async function insist<T>(
   world: World,
   done: string | undefined,
@@ -51,14 +56,14 @@ async function setUp(world: World): Promise<void> {
   await insist(world, 'ROLE_EXISTS', () => auth.addRole('app'));
   await insist(world, undefined, () => auth.grantRole('ann', 'app'));
   await insist(world, undefined, () => auth.grant('app', 'readwrite', { prefix: 'a/' }));
-  // Once it is done this client has no name any more.
+  // Once authentication is enabled, a retry by this anonymous client fails with USER_EMPTY.
   await insist(world, 'USER_EMPTY', () => auth.enable());
 }
 
 class Scenario {
   readonly seen: Seen = { denied: [], written: [], watched: [], readsDenied: 0, refusals: 0 };
   private going = true;
-  /** Odd while the user has no right. */
+  /** Odd while the user's permission is revoked. */
   private epoch = 0;
   private readonly world: World;
 
@@ -135,7 +140,8 @@ class Scenario {
           signal: abort.signal,
           timeoutMs: 2_000,
         })) {
-          // One that begins later may be told of that time.
+          // A watch that starts after the next grant may legitimately receive events from the revoked
+          // interval.
           if (epoch === this.epoch || epoch + 1 === this.epoch) this.seen.watched.push(revision);
         }
       } catch (error) {
@@ -146,7 +152,10 @@ class Scenario {
     }
   }
 
-  /** Users reach one node only, which hears late of what the others have decided: a right that is gone is still there for it. */
+  /**
+   * Restricts the users to one node and delays replication to it, so that the node still sees revoked
+   * permissions.
+   */
   private askOnly(id: number): void {
     const { world } = this;
     for (const other of world.nodes.keys()) {
@@ -201,7 +210,7 @@ async function scenario(seed: number): Promise<Seen> {
   }
 }
 
-/** Revisions, of writes or events, that lie in a time without a right. */
+/** Returns the write or event revisions that fall in an interval without permission. */
 function violations({ denied }: Seen, revisions: readonly number[]): number[] {
   return revisions.filter((revision) => denied.some(([from, to]) => revision > from && revision < to));
 }

@@ -1,4 +1,4 @@
-/** Processes and message brokers in virtual time, without a cluster around them. */
+/** Simulates processes and message brokers in virtual time, without a cluster. */
 import { Scheduler } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../../src/sim/core/sim_process.ts';

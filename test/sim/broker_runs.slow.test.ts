@@ -1,4 +1,7 @@
-/** Runs whose nodes reach each other over a message broker: the shipped transport keeps its promises there, and the cluster its own. */
+/**
+ * Simulates clusters whose nodes communicate through a message broker. Checks the guarantees of both the
+ * production transport and the cluster.
+ */
 import * as assert from 'uvu/assert';
 import { runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';

@@ -1,4 +1,4 @@
-/** Calls and answers in words. */
+/** Tests the text descriptions of calls and responses. */
 
 import * as assert from 'uvu/assert';
 import type { Command, CommandResult, Operation } from '../../src/kv/model/command.ts';

@@ -1,4 +1,7 @@
-/** Locks and elections under faults: they are all used, a right store passes, and the checker sees a record that was spoiled. */
+/**
+ * Tests locks and elections under faults. The workload must exercise both, a correct store must pass, and the
+ * checker must detect a corrupted history.
+ */
 
 import * as assert from 'uvu/assert';
 import { EventHistory } from '../../src/history/events/event_history.ts';
@@ -22,7 +25,10 @@ function problems(changed: Partial<ContentionRecord>): string[] {
   return checkContention(operations, watchers, history, all, true).violations.map(({ message }) => message);
 }
 
-/** Those in line that stood there for long enough that somebody else was told of something meanwhile. */
+/**
+ * Returns two holders of the same lock, where the second queued before the first acquired it and then had to
+ * wait.
+ */
 function overlapping(): { front: (typeof holds)[number]; behind: (typeof holds)[number] } {
   for (const front of holds) {
     const behind = holds.find(

@@ -1,4 +1,7 @@
-/** A store of one node whose disk is damaged has nobody to ask: it refuses to start, or answers that it cannot tell; it never answers with something else than was written. */
+/**
+ * Tests disk corruption on a single node, which has no peer to repair from. It may refuse to start or fail
+ * reads, but must never return wrong data.
+ */
 
 import * as assert from 'uvu/assert';
 import { isCorruptionError, KvError } from '../../src/errors.ts';
@@ -38,7 +41,10 @@ function drawDamage(random: SeededRandom): DamageStep {
   }
 }
 
-/** What becomes of a store with damage: refused, partly (some reads fail), whole. */
+/**
+ * Corrupts a store and returns the outcome: 'refused' (does not start), 'partly' (some reads fail) or
+ * 'whole'.
+ */
 async function outcomeOf(seed: number): Promise<string> {
   const world = new World({ seed, nodes: 1 });
   const random = new SeededRandom(seed).fork('damage');
@@ -80,7 +86,7 @@ async function readAll(world: World, written: ReadonlyMap<string, string>, what:
       );
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      // A node that cannot apply an entry, because what it must read is damaged, ends.
+      // A node stops if it must read corrupt data to apply an entry.
       assert.ok(
         ['CORRUPT', 'UNAVAILABLE', 'TIMEOUT', 'NO_LEADER'].includes(error.code),
         `${key} after ${what}: ${error.code}`,

@@ -1,4 +1,4 @@
-/** Which disks may be damaged at once. */
+/** Tests the limit on which disks the simulator may damage at the same time. */
 
 import * as assert from 'uvu/assert';
 import { DamageBudget } from '../../src/sim/faults/damage_budget.ts';

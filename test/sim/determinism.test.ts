@@ -1,4 +1,4 @@
-/** Equal seeds give equal runs: in one process, in another one, and after other runs. */
+/** Tests that a seed produces the same run in this process, in another process, and after other runs. */
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
@@ -7,7 +7,7 @@ import { hashOfLife } from './life.ts';
 
 const LIFE = fileURLToPath(new URL('./life.js', import.meta.url));
 
-/** The hashes of some seeds, from a process of their own. */
+/** Computes the trace hashes of the seeds in a child process. */
 function elsewhere(seeds: readonly number[]): string[] {
   return execFileSync(process.execPath, [LIFE, ...seeds.map(String)], { encoding: 'utf8' })
     .trim()

@@ -1,4 +1,4 @@
-/** Fault plans: drawn from a seed, written down and read back, shrunk step by step. */
+/** Tests fault plans: generation from a seed, serialization and shrinking. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

@@ -1,4 +1,7 @@
-/** A run with faults and a simple load: enough to show what the faults do and that the invariants hold, without the checkers of histories. */
+/**
+ * Runs a simple workload under faults. It exercises the faults and checks the invariants, but skips the
+ * history checkers.
+ */
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { SimulationError } from '../../src/sim/core/scheduler.ts';
@@ -28,7 +31,7 @@ export interface FaultRunResult {
   readonly hazards: Hazards;
   readonly hash: string;
   readonly violation: Violation | undefined;
-  /** The world could not go on. */
+  /** Set if the simulation could not make progress. */
   readonly stuck: Error | undefined;
   readonly simulatedMs: number;
   readonly events: number;

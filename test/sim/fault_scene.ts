@@ -1,11 +1,11 @@
-/** A small world in which a test has faults begin at once. */
+/** A small simulated cluster into which a test injects faults directly. */
 import * as assert from 'uvu/assert';
 import type { FaultStep } from '../../src/sim/faults/fault_plan.ts';
 import { Hazards } from '../../src/sim/faults/hazards.ts';
 import type { BrokerLimits } from '../../src/sim/machines/message_broker.ts';
 import { World } from '../../src/sim/world.ts';
 
-/** A step without its id and its time. */
+/** A fault step without its id and start time. */
 export type Shape = FaultStep extends infer Step
   ? Step extends FaultStep
     ? Omit<Step, 'id' | 'atMs'>
@@ -15,12 +15,12 @@ export type Shape = FaultStep extends infer Step
 export interface Scene {
   readonly world: World;
   readonly hazards: Hazards;
-  /** Notes and faults of the timeline so far. */
+  /** Returns the notes and faults recorded in the timeline so far. */
   told(): string;
   begin(...steps: Shape[]): Promise<void>;
 }
 
-/** Plays in a world of so many nodes, in which every invariant must hold to the end. */
+/** Runs `play` on a simulated cluster of `nodes` nodes. Every invariant must hold throughout. */
 export async function scene(
   nodes: number,
   play: (scene: Scene) => Promise<void>,

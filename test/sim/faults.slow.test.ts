@@ -1,4 +1,4 @@
-/** Each kind of fault is shown to have its effect, and a run with a plan to be the same each time. */
+/** Tests that each kind of fault has its effect, and that a run with a fault plan is deterministic. */
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
@@ -210,11 +210,11 @@ for (const damage of damages) {
   test(`a disk with ${damage.kind}: its node refuses to start, and another one takes its place`, () =>
     scene(3, async ({ world, hazards, begin }) => {
       const { store } = world.client('client');
-      // Several segments: what is cut off the last one looks like a write that was torn.
+      // Fill several segments, because truncating the last one looks like a torn write.
       for (let i = 0; i < 40; i++) await store.put(`k${i}`, 'x'.repeat(8_000));
       await begin(damage);
       assert.ok(hazards.budget.isDamaged(2));
-      // A second victim would be one too many.
+      // Damaging a second node would exceed the damage budget.
       await begin({ kind: 'lostTree', durationMs: 10, node: 3 });
       assert.not(hazards.budget.isDamaged(3));
       assert.is(hazards.faults.counts['lostTree'], undefined);

@@ -1,4 +1,4 @@
-/** Frames in words: every kind of message, and any bytes. */
+/** Tests the text descriptions of frames, for every message type and for arbitrary bytes. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

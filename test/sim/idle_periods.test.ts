@@ -1,4 +1,7 @@
-/** Lulls of a run: each comes after its calls, they add up, and clients stay quiet for as long as one lasts. */
+/**
+ * Tests idle periods. Each starts after its number of calls, their durations add up to the total, and clients
+ * pause during them.
+ */
 
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
@@ -8,7 +11,7 @@ import { test } from '../suite.ts';
 
 const OPS = 200;
 
-/** Virtual time that passes when one client makes the calls, each at once but for the lulls. */
+/** Returns the virtual time that one client needs for all calls, if only idle periods take time. */
 function passed(totalMs: number, seed: number): { readonly ms: number; readonly inTheMiddle: number } {
   const lulls = new IdlePeriods(totalMs, OPS, new SeededRandom(seed));
   const random = new SeededRandom(seed).fork('client');
@@ -19,7 +22,7 @@ function passed(totalMs: number, seed: number): { readonly ms: number; readonly 
     nowMs += lulls.quietMs(nowMs, random);
     if (lulls.quietMs(nowMs, random) > 0) inTheMiddle++;
   }
-  // What is left of the last one.
+  // Wait for the rest of the last idle period.
   for (let left = lulls.quietMs(nowMs, random); left > 1e-6; left = lulls.quietMs(nowMs, random))
     nowMs += left;
   return { ms: nowMs - 1_000, inTheMiddle };

@@ -1,4 +1,4 @@
-/** Each invariant is shown a violation made by hand, and what comes close to one and is none. */
+/** Tests each invariant with a hand-made violation and with a similar valid case. */
 
 import * as assert from 'uvu/assert';
 import type { Message } from '../../src/raft/types.ts';
@@ -115,7 +115,7 @@ test('leader completeness: a leader whose log lacks what was decided before its 
   const log = decidedThree(report);
   log.leaderElected(2, 3, logOf([1, 1, 2, 3]));
   log.leaderElected(2, 3, logOf([1, 1, 2, 3], 3));
-  // Entry 3 was decided in term 2 itself: a leader of term 2 need not have it yet.
+  // Entry 3 was committed in term 2, so the leader of term 2 need not have it when elected.
   log.leaderElected(2, 2, logOf([1, 1, 2]));
   assert.equal(take(), []);
   log.leaderElected(2, 3, logOf([1, 1]));
@@ -254,7 +254,7 @@ const record = (key: string, modRevision: number): StoredRecord => ({
   expiresAtMs: 0,
 });
 
-/** Answers scans in pages of one, at once or later. */
+/** Returns an engine whose scans yield one record per page, asynchronously if `late` is set. */
 function engineOf(records: readonly StoredRecord[], late: boolean): Engine {
   const scan = ({ start }: { start: Uint8Array }) => {
     const rest = records.filter(({ key }) => Buffer.compare(key, start) >= 0);

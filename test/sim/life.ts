@@ -1,14 +1,14 @@
 /**
- * A short life of a simulated cluster with a little of everything in it, for its trace hash.
+ * Runs a short cluster simulation with mixed operations and faults, to compute its trace hash.
  *
- *     node build/test/sim/life.js SEED ...     prints the hash of each
+ *     node build/test/sim/life.js SEED ...     prints the hash for each seed
  */
 import { fileURLToPath } from 'node:url';
 import { KvError } from '../../src/errors.ts';
 import type { TraceEvent } from '../../src/sim/core/trace.ts';
 import { World } from '../../src/sim/world.ts';
 
-/** What may happen to a call while nodes crash and links are cut. */
+/** Awaits a call and ignores a `KvError`, which is expected during crashes and partitions. */
 async function tried(call: Promise<unknown>): Promise<void> {
   try {
     await call;
@@ -67,7 +67,7 @@ export async function hashOfLife(seed: number, options: { readonly record?: bool
   return world.trace.hash;
 }
 
-/** All that happened in a life. */
+/** Returns all trace events of a run. */
 export async function eventsOfLife(seed: number): Promise<readonly TraceEvent[]> {
   const world = new World({ seed, record: true });
   await world.run(() => live(world), { deadlineMs: 120_000 });

@@ -1,4 +1,4 @@
-/** `npm run sim -- --shrink --timeline FILE --html FILE`: a run from its words to its files. */
+/** Tests `npm run sim -- --shrink --timeline FILE --html FILE`, from argument parsing to the output files. */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,7 @@
-/** Quotas and alarms in the workload: they are used under faults, a right store passes, and each checker sees what was spoiled. */
+/**
+ * Tests quotas and alarms under faults. The workload must exercise both, a correct store must pass, and each
+ * checker must detect a corrupted history.
+ */
 
 import * as assert from 'uvu/assert';
 import type { OperationRecord } from '../../src/history/events/observations.ts';

@@ -1,4 +1,7 @@
-/** Members that stay away are replaced while links, processes and leaders fail: no write is lost, and all invariants of the simulator hold. */
+/**
+ * Tests the replacement of unresponsive members while links, processes and leaders fail. No write may be
+ * lost, and all simulator invariants must hold.
+ */
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { drawFaultPlan } from '../../src/sim/faults/draw_fault_plan.ts';
@@ -6,7 +9,10 @@ import type { FaultPlan, FaultStep } from '../../src/sim/faults/fault_plan.ts';
 import { runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
 
-/** Runs with lulls: the others end before anybody has been away for long enough. */
+/**
+ * Seeds whose runs have idle periods. Other runs end before a member has been down long enough to be
+ * replaced.
+ */
 const SEEDS = [10, 21, 114, 159];
 const AWAY_MS = 20_000;
 

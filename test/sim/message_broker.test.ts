@@ -1,4 +1,4 @@
-/** The simulated message broker routes as a NATS server does, and loses what one would lose. */
+/** Tests that the simulated message broker routes and drops messages like a NATS server. */
 import * as assert from 'uvu/assert';
 import { type Bus, type BusMessage, isNoResponders } from '../../src/nats/bus.ts';
 import { test } from '../suite.ts';
@@ -16,7 +16,7 @@ const scenario = (name: string, body: (lab: Lab) => Promise<void>): void =>
     await lab.scheduler.drive(() => body(lab), { deadlineMs: 60_000 });
   });
 
-/** What arrives at a subject, as text. */
+/** Subscribes to a subject and collects its messages as text. */
 function listen(bus: Bus, subject: string, queue?: string): string[] {
   const got: string[] = [];
   bus.subscribe(subject, ({ data }) => got.push(Buffer.from(data).toString()), queue);

@@ -1,4 +1,7 @@
-/** The rest of the data model under faults: it is all used, a right store passes, and each checker sees a record that was spoiled. */
+/**
+ * Tests the rest of the data model under faults. The workload must exercise all of it, a correct store must
+ * pass, and each checker must detect a corrupted history.
+ */
 
 import * as assert from 'uvu/assert';
 import { EventHistory } from '../../src/history/events/event_history.ts';
@@ -14,7 +17,7 @@ import { test } from '../suite.ts';
 const run: RunResult = await runSeed({
   seed: 4,
   ops: 800,
-  // The others have tests of their own.
+  // Locks and quotas have their own tests.
   parts: LOAD_PARTS.filter((part) => part !== 'locks' && part !== 'quotas'),
   kinds: ['crash', 'moveLeader'],
 });
@@ -24,7 +27,7 @@ function ok(kind: OperationRecord['kind']): OperationRecord[] {
   return operations.filter((operation) => operation.kind === kind && operation.outcome === 'ok');
 }
 
-/** The record with one operation in place of another. */
+/** Returns a copy of the history with one operation modified. */
 function with_(old: OperationRecord, changed: Partial<OperationRecord>): OperationRecord[] {
   return operations.map((operation) => (operation === old ? { ...operation, ...changed } : operation));
 }

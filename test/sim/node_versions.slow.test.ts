@@ -1,4 +1,6 @@
-/** Equal seeds give equal runs on the other version of Node that is looked after, where npm can get it. */
+/**
+ * Tests that a seed produces the same run on the other supported Node version, if npm can fetch that version.
+ */
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,7 @@
-/** Contact with a quorum: who is blamed for what by hand, and what real nodes do when their leader is half cut off. */
+/**
+ * Tests the quorum contact invariant with hand-written cases, and with real nodes whose leader is partially
+ * partitioned.
+ */
 
 import * as assert from 'uvu/assert';
 import type { NodeId } from '../../src/raft/types.ts';
@@ -8,7 +11,7 @@ import { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 
 const ELECTION_TICKS = 10;
-/** Longer than two election timeouts and what is spared. */
+/** Longer than two election timeouts plus the tolerance. */
 const LONG = 2 * ELECTION_TICKS + 3;
 
 function watched(): { contact: QuorumContact; told: string[] } {
@@ -19,7 +22,7 @@ function watched(): { contact: QuorumContact; told: string[] } {
   return { contact, told };
 }
 
-/** Lets ticks pass in which the node hears of some others. */
+/** Advances by `ticks` ticks. In each, the node receives a message from every peer in `heard`. */
 function pass(contact: QuorumContact, ticks: number, view: ContactView, ...heard: NodeId[]): void {
   for (let tick = 0; tick < ticks; tick++) {
     for (const id of heard) contact.heard(id);
@@ -89,7 +92,7 @@ test('a new term, and a voter who is new, have their whole time', () => {
 
 test('a majority that is one no more because a member was removed is looked for anew', () => {
   const { contact, told } = watched();
-  // Of three it hears of one, who goes; the one who is left has been silent all the while.
+  // The leader is in contact only with node 3, which is then removed. Node 2 never responds.
   pass(contact, 3 * LONG, leading([[1, 2, 3]]), 3);
   pass(contact, LONG, leading([[1, 2]]));
   assert.equal(told, []);
@@ -146,7 +149,7 @@ for (const [nodes, down] of [
       await world.sleep(2_000);
       await store.put('key', 'value', { timeoutMs: 5_000 });
       assert.is(Buffer.from((await store.get('key'))!).toString(), 'value');
-      // Where it has a quorum with its friend it goes on; else it has to make way.
+      // The leader stays if it forms a quorum with its one reachable peer. Otherwise it must step down.
       assert.is(world.leader()?.id === leader, nodes === 3);
       assert.equal(hazards.checks.violations, []);
     });

@@ -1,4 +1,7 @@
-/** Nodes that come back to something else than they left: other settings, an empty disk, an old copy of it, a log without its end. */
+/**
+ * Tests nodes that restart with different settings, an empty disk, an old copy of the disk, or a truncated
+ * log.
+ */
 
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
@@ -105,7 +108,7 @@ test('another program takes the room, gives some of it back, and then all', () =
     assert.is(memory.freeBytes(), Number.POSITIVE_INFINITY);
     await world.sleep(2_000);
     assert.is(await put(), 'ok');
-    // Until the node has done what it does with the room.
+    // Wait for the background disk activity that follows the return of free space.
     await world.sleep(10_000);
     await begin({ ...room, operations: 1, leftBytes: 0, backBytes: 0 });
     assert.is(memory.freeBytes(), Number.POSITIVE_INFINITY, 'nobody has written yet');

@@ -1,4 +1,4 @@
-/** Runs of the simulator as a whole: what passes, what fails, and that both can be done again. */
+/** Tests complete simulator runs. Both passing and failing runs must be reproducible. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -12,7 +12,7 @@ test('a run without faults passes, and its clients get what they ask for', async
   const { ok, failure, stats } = await runSeed({ seed: 1, ops: 300, nodes: 3, faults: NO_FAULTS });
   assert.ok(ok, failure?.message);
   assert.ok(stats.ops >= 300);
-  // What a client asks for in the last moment before it dies is never answered; all else is.
+  // Only calls made just before a client crashes get no response.
   assert.ok(stats.ok >= 0.9 * stats.ops, `${stats.ok} of ${stats.ops} calls succeeded`);
   assert.equal(stats.faults, {});
 });

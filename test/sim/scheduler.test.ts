@@ -1,4 +1,4 @@
-/** Virtual time, processes and chance: what the simulated world stands on. */
+/** Tests the simulator's core: virtual time, processes and randomness. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { Scheduler, SimulationError } from '../../src/sim/core/scheduler.ts';
@@ -10,7 +10,7 @@ function processOf(scheduler: Scheduler, clock = new MachineClock(scheduler, 1_0
   return new SimProcess('p', scheduler, clock, new SeededRandom(1));
 }
 
-/** The error of a drive. */
+/** Returns the error with which a `drive` call rejects. */
 async function failureOf(drive: Promise<unknown>): Promise<Error> {
   try {
     await drive;
@@ -199,7 +199,7 @@ test('chance: equal seeds, equal streams; forks do not depend on what was drawn'
   draw(drawn);
   assert.equal(draw(drawn.fork('a')), draw(new SeededRandom(7).fork('a')));
   assert.not.equal(draw(new SeededRandom(7).fork('a')), draw(new SeededRandom(7).fork('b')));
-  // The values are part of what a seed means: a change of them makes every kept seed another one.
+  // These values are pinned, because changing them would change the run of every recorded seed.
   const known = draw(new SeededRandom(1)).map((x) => Math.floor(x * 1e6));
   assert.equal(known, [561_910, 250_081, 474_921, 45_221, 486_757]);
   const random = new SeededRandom(3);

@@ -1,4 +1,4 @@
-/** Shrinking finds what a failure needs, keeps its kind, and ends. */
+/** Tests that shrinking minimises a failing run, preserves the kind of failure and terminates. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { writeFailureFiles } from '../../src/sim/failure_files.ts';
@@ -230,7 +230,7 @@ test('a real run shrinks to the one fault that matters', async () => {
   const run: FailingRun = { seed: 4, ops: 60, nodes: 3, plan: planOf(4, () => 1) };
   const result = await shrink({
     run,
-    // In the place of a violation: a node was stopped and began a second life.
+    // Treat any node restart as a stand-in for a violation.
     runner: async ({ seed, ops, nodes, plan }) => {
       const { stats, failure } = await runSeed({ seed, ops, nodes, faults: plan });
       assert.is(failure, undefined);

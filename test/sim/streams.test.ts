@@ -1,4 +1,4 @@
-/** Byte streams in virtual time behave as sockets do, and go wrong as sockets do. */
+/** Tests that simulated byte streams behave and fail like sockets. */
 
 import * as assert from 'uvu/assert';
 import { Scheduler } from '../../src/sim/core/scheduler.ts';
@@ -17,7 +17,7 @@ class Lab {
   readonly network: StreamNetwork;
   readonly client: SimProcess;
   server: SimProcess;
-  /** Streams that the server took. */
+  /** Streams that the server accepted. */
   readonly taken: ByteStream[] = [];
   readonly test: SimProcess;
 
@@ -56,7 +56,7 @@ class Lab {
     return this.test.sleep(ms);
   }
 
-  /** A connection, both ends. */
+  /** Opens a connection and returns both ends. */
   async connected(): Promise<{ near: ReturnType<Lab['dial']>; far: ByteStream }> {
     await this.listen();
     const near = this.dial();
@@ -168,7 +168,8 @@ test('a blocked way is silence; what was sent comes when it is mended, in order'
 });
 
 test('what was sent right before a blocked way is mended does not overtake what waited', async () => {
-  // The last piece is still on its way when the others set out again: seeds differ in who would come first.
+  // The last chunk is still in flight when the blocked chunks are released. The seed determines which would
+  // arrive first.
   for (let seed = 1; seed <= 20; seed++) {
     const lab = new Lab(seed);
     await lab.run(async () => {

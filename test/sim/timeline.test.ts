@@ -1,4 +1,4 @@
-/** What events of a trace mean together, and how they read as text. */
+/** Tests how trace events are combined into a timeline and rendered as text. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { TraceEvent } from '../../src/sim/core/trace.ts';
@@ -9,7 +9,7 @@ import { eventsOfLife } from './life.ts';
 
 type Bare = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;
 
-/** Events in order, numbered. */
+/** Builds trace events with consecutive sequence numbers. */
 function events(...bare: readonly Bare[]): TraceEvent[] {
   return bare.map((event, seq) => ({ label: event.kind, ...event, seq }));
 }
@@ -24,7 +24,7 @@ test('messages have their fate, with duplicates and losses', () => {
       { atMs: 0, kind: 'deliver', ...b, id: 99, label: 'raft' },
       { atMs: 1, kind: 'send', ...a, id: 1, label: 'heartbeat term 1, commit 2' },
       { atMs: 2, kind: 'send', ...a, id: 2, label: 'append 1 after 0' },
-      // Other ways count their frames for themselves.
+      // Each link numbers its frames independently.
       { atMs: 2, kind: 'send', lane: 'client-1', to: 'node-1', id: 1, label: 'bytes 7' },
       { atMs: 3, kind: 'deliver', ...b, id: 1, label: 'raft' },
       { atMs: 4, kind: 'deliver', ...b, id: 1, label: 'raft' },
@@ -188,7 +188,7 @@ test('lanes: faults, nodes, clients, the world, each by number', () => {
   );
 });
 
-/** A call, and much that happens all the time, for each millisecond. */
+/** Generates a heartbeat and a disk sync every millisecond, and a role change every ten. */
 function busy(count: number, violation: boolean): TraceEvent[] {
   const bare: Bare[] = [];
   for (let i = 0; i < count; i++) {

@@ -1,4 +1,7 @@
-/** The timeline page: what it draws, that it needs nothing from elsewhere, and that its script works in a document (a small one made here). */
+/**
+ * Tests that the timeline page draws the right shapes, is self-contained, and runs its script on a minimal
+ * fake DOM.
+ */
 import { runInNewContext } from 'node:vm';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -31,7 +34,7 @@ const cut = (from: number, to: number, atMs: number): Bare => ({
   label: '{"blocked":true}',
 });
 
-/** A little of everything in 100 ms. */
+/** A 100 ms trace with a mix of event kinds. */
 const SHORT = events(
   { atMs: 0, kind: 'start', lane: 'node-1' },
   { atMs: 0, kind: 'start', lane: 'node-2' },
@@ -76,7 +79,7 @@ test('nodes, messages, calls, faults and the violation are where and what they w
   const middle = (name: string): number => lanes.get(name)!.topPx + lanes.get(name)!.heightPx / 2;
   const find = (tone: string, form = 'box') =>
     shapes.filter((shape) => shape.tone === tone && shape.form === form && shape.text !== '');
-  // 10 pixels are a millisecond.
+  // The scale is 10 pixels per millisecond.
   const [leader] = find('leader');
   assert.equal([leader?.x1, leader?.x2], [150, 500]);
   const [down] = find('down', 'line');
@@ -163,7 +166,7 @@ test('the axis and zooming', () => {
   );
 });
 
-/** So many messages, every hundredth of them lost. */
+/** Generates `count` messages and drops one in every hundred. */
 function crowd(count: number): TraceEvent[] {
   const bare: Bare[] = [];
   for (let i = 0; i < count; i++) {
@@ -261,7 +264,7 @@ function dataOf(page: string): PageData {
 
 type Listener = (event: object) => void;
 
-/** As much of a document as the page's script needs. */
+/** A fake DOM element with only the members that the page's script uses. */
 class Element {
   textContent = '';
   type = '';
@@ -301,7 +304,7 @@ class Element {
   }
 }
 
-/** Runs the page's script in a document of its own. */
+/** Runs the page's script on a fresh fake document. */
 function open(page: string) {
   const elements = new Map<string, Element>();
   for (const [, id = ''] of page.matchAll(/ id="(\w+)"/g)) elements.set(id, new Element());

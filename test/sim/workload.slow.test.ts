@@ -1,4 +1,7 @@
-/** The workload over a simulated cluster: what it does, that it is the same for the same seed, and that a healthy cluster passes all checks. */
+/**
+ * Tests the simulator's workload: its operations, its determinism, and that a healthy cluster passes all
+ * checks.
+ */
 
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';

@@ -1,10 +1,13 @@
-/** A simulated cluster elects, serves, survives crashes and cuts, and does it all again in the same way. */
+/**
+ * Tests that a simulated cluster elects a leader, serves requests and survives crashes and partitions, all
+ * deterministically.
+ */
 
 import * as assert from 'uvu/assert';
 import { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 
-/** A short life of a cluster: gives the trace hash. */
+/** Runs a short cluster scenario and returns its trace hash. */
 async function life(seed: number): Promise<string> {
   const world = new World({ seed });
   await world.run(async () => {

@@ -1,6 +1,7 @@
 /**
- * One opener at a time, over real processes, some of them in network and pid namespaces of their own, as containers are. Everything is shown with locked files, and with
- * sockets where the command `flock` is missing.
+ * Tests that the directory lock is exclusive across real processes. Some run in their own network and pid
+ * namespaces, like containers. Covers both file locks and the socket fallback for systems without the `flock`
+ * command.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -44,7 +45,7 @@ class Opener {
 
   private constructor(root: string, { container, flock, platform }: OpenerOptions) {
     const command = [process.execPath, SCRIPT, root, ...(platform === undefined ? [] : [platform])];
-    // The command `unshare` is looked for with this test's own PATH.
+    // Override PATH through `env`, so that `unshare` is still found on this test's PATH.
     const env = flock === false ? [`PATH=${NO_FLOCK.PATH}`] : [];
     const words = [...(container === true ? CONTAINER : []), 'env', ...env, ...command];
     this.child = spawn(words[0]!, words.slice(1), { stdio: ['pipe', 'pipe', 'inherit'] });
@@ -111,7 +112,7 @@ for (const { way, flock } of WAYS) {
 
   test(`a stale LOCK goes to exactly one of those who find it at once (${way})`, async () => {
     const root = newRoot();
-    // Without abstract sockets, as on macOS: nothing else decides.
+    // Disable abstract sockets, as on macOS, so that only the mechanism under test picks the winner.
     const options = { flock, platform: 'darwin' as const };
     const openers = await Promise.all([1, 2, 3].map(() => Opener.start(root, options)));
     for (let round = 0; round < 15; round++) {
@@ -173,7 +174,7 @@ test('after a power loss the number in LOCK may belong to any program, this one 
     assert.is(await opener.tell('lock'), 'locked');
     assert.is(await opener.tell('release'), 'released');
   }
-  // A holder of an earlier release is known by the files that it has open.
+  // A lock holder from an earlier release is detected by its open files.
   const file = fs.openSync(`${root}/node.json`, 'w');
   fs.writeFileSync(`${root}/LOCK`, `${JSON.stringify({ pid: process.pid, startTime: '', bootId: '' })}\n`);
   assert.match(await opener.tell('lock'), `in use by process ${process.pid}`);

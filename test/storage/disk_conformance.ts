@@ -1,4 +1,4 @@
-/** What every disk does, whatever it is made of: run by the disk of the operating system and by the one in memory. */
+/** The conformance suite for `Disk` implementations. It runs against both the real and the in-memory disk. */
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Disk, DiskError, type DiskErrorCode } from '../../src/storage/disk/disk.ts';
@@ -18,7 +18,7 @@ async function rejectsWith(code: DiskErrorCode, work: () => Promise<unknown>): P
   throw new Error(`expected DiskError ${code}`);
 }
 
-/** `make` gives a disk and a directory on it that exists and is empty. */
+/** Registers the suite. `make` returns a disk and an existing, empty directory on it. */
 export function diskConformance(
   test: Test,
   name: string,

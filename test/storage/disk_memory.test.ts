@@ -1,4 +1,4 @@
-/** The disk in memory: the common suite, and what it may lose and how it fails. */
+/** Tests the in-memory disk: the conformance suite, data loss in crashes and fault injection. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { DiskError } from '../../src/storage/disk/disk.ts';
@@ -20,7 +20,10 @@ const isCode =
   (error: unknown): boolean =>
     error instanceof DiskError && error.code === code;
 
-/** A disk with /d/a holding 1024 durable bytes of 1, and then 1024 unsynced bytes of 2 over all of it. */
+/**
+ * Returns a disk where /d/a holds 1024 synced bytes of value 1, overwritten by 1024 unsynced bytes of value
+ * 2.
+ */
 async function halfSynced(): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/d');

@@ -1,4 +1,4 @@
-/** The disk of the operating system: the common suite, its error codes, and the directory lock over real processes. */
+/** Tests the real disk: the conformance suite, error codes and the directory lock across processes. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
@@ -32,7 +32,7 @@ test('errnos become codes', () => {
     toDiskError(Object.assign(new Error('x'), { code: errno }), 'p').code;
   assert.is(code('ENOSPC'), 'NO_SPACE');
   assert.is(code('EDQUOT'), 'NO_SPACE');
-  // As Node.js itself tells of a quota that is used up.
+  // This is how Node.js reports an exceeded disk quota.
   const quota = { errno: -constants.errno.EDQUOT, code: getSystemErrorName(-constants.errno.EDQUOT) };
   const overQuota = toDiskError(Object.assign(new Error('Unknown system error'), quota), 'p');
   assert.is(overQuota.code, 'NO_SPACE');
@@ -49,7 +49,7 @@ test('free space is never counted in blocks that are larger than those of the fi
   const MIB = 1024 * 1024;
   const fuse = 0x65735546;
   const zfs = 0x2fc12fc1;
-  // 1 GiB free, in blocks of 4 KiB, on a file system that likes transfers of 1 MiB.
+  // 1 GiB free in 4 KiB blocks, on a file system with a preferred I/O size of 1 MiB.
   assert.is(freeBytes({ type: fuse, bsize: MIB, bavail: 262_144 }, 'linux'), 1024 * MIB);
   assert.is(freeBytes({ type: fuse, bsize: MIB, frsize: 65_536, bavail: 16_384 }, 'linux'), 1024 * MIB);
   assert.is(freeBytes({ type: fuse, bsize: 512, bavail: 2048 }, 'linux'), MIB);
@@ -171,7 +171,7 @@ test('a LOCK whose process was killed is stale even where its parent never asks 
   if (process.platform !== 'linux') return;
   const root = newRoot();
   const module = new URL('../../src/storage/disk/node_disk.js', import.meta.url).href;
-  // The shell becomes a program that knows of no child.
+  // The shell execs `sleep`, which never reaps the child, so the killed holder stays a zombie.
   const words = ['-c', '"$@" & exec sleep 1000', 'sh', process.execPath, '--input-type=module', '-e'];
   const parent = spawn('sh', [...words, HOLDER, module, root], { stdio: ['ignore', 'pipe', 'inherit'] });
   try {

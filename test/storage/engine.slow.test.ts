@@ -1,4 +1,4 @@
-/** The storage engine against a plain model, over a tree that answers at once and over one that never does. */
+/** Compares the storage engine with a reference model, on both a synchronous and an asynchronous tree. */
 
 import * as assert from 'uvu/assert';
 import { realPorts } from '../../src/real_ports.ts';
@@ -46,7 +46,7 @@ function liveOnly(record: StoredRecord | undefined): StoredRecord | undefined {
   return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
 }
 
-/** A tombstone with nothing below it may be gone: dead either way. */
+/** Asserts that the records match. A tombstone at or below the compact revision may be missing. */
 function sameOrDead(
   found: StoredRecord | undefined,
   wanted: StoredRecord | undefined,
@@ -73,7 +73,7 @@ class EngineTrial {
     this.random = seeded(seed);
   }
 
-  /** One entry: loads, reads as a state machine would, writes. */
+  /** Applies one entry like a state machine: loads keys, reads and writes. */
   async entry(): Promise<void> {
     const { engine, model, random } = this;
     if (engine.behind) await engine.caughtUp();
@@ -122,7 +122,7 @@ class EngineTrial {
     }
   }
 
-  /** Starts the reads of a door; what they must give is fixed now. */
+  /** Starts client reads, as a door would. Captures the expected results before any later write. */
   read(): Promise<void> {
     const { engine, model, random, compactRevision } = this;
     const request = randomScan(random, Math.max(1, compactRevision), model.revision);
@@ -211,7 +211,7 @@ test('what a check of a key found is used for that key alone, though the same by
   const key = new Uint8Array(flushed.key);
   engine.checkReadable(key);
   assert.is(show(engine.latest(key)), show(flushed));
-  // The write did not take place; the bytes serve the next one.
+  // Simulate a write that never happened, and reuse its key buffer for the next one.
   key[1] = 0x41;
   engine.checkReadable(key);
   assert.is(engine.latest(key), undefined);
@@ -234,7 +234,7 @@ test('what was flushed between a load and the end of its entry can still be read
   putRecord(engine, record);
   const checkpoint = engine.checkpoint(1, 1, () => new Uint8Array(0));
   assert.is(engine.stats().frozenMemtables, 1);
-  // The key is in a frozen memtable now, so the tree is not asked for it.
+  // The key is now in a frozen memtable, so the engine does not read the tree.
   assert.is(engine.load({ keys: [record.key], ranges: [] }), undefined);
   open();
   await checkpoint;
@@ -285,7 +285,7 @@ test('a checkpoint makes everything durable, and a reopened engine has it', asyn
   await engine.checkpoint(trial.index, 1, () => Uint8Array.of(9));
   assert.equal(engine.durable, { index: trial.index, term: 1, state: Uint8Array.of(9) });
   await engine.checkpoint(trial.index, 1, () => assert.unreachable('nothing new to capture') as never);
-  // An entry that wrote nothing moves the durable index too.
+  // An entry without writes also advances the durable index.
   await engine.checkpoint(trial.index + 1, 2, () => Uint8Array.of(8));
   assert.is(engine.durable?.index, trial.index + 1);
   await engine.close();

@@ -1,4 +1,4 @@
-/** Flushing in the background: falling behind, a full disk, failures, closing. */
+/** Tests background flushes: backlog, a full disk, failures and closing. */
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/record.ts';
@@ -20,7 +20,7 @@ interface Trial {
   readonly ports: SteppedPorts;
   readonly pool: MemtablePool;
   readonly failures: Error[];
-  /** Fills and freezes a memtable; the index of the last entry, each of which puts one key. */
+  /** Fills and freezes a memtable, with one put per entry. Returns the last entry's index. */
   fill(): number;
 }
 
@@ -180,7 +180,7 @@ test('a checkpoint on a full disk is refused for now; one that fails otherwise e
       );
   assert.is(await checkpoint(1), 'done');
   tree.failures.push(new DiskError('NO_SPACE', '/tree', 'full'));
-  // The flush takes the first failure, the checkpoint the next: nothing new is to be flushed here.
+  // A flush would consume the injected failure first. With nothing to flush, the checkpoint gets it.
   assert.is(await checkpoint(1), 'NO_SPACE');
   assert.equal(failures, []);
   tree.failures.push(new DiskError('IO', '/tree', 'fsync failed'));
@@ -272,7 +272,7 @@ test('a flushed memtable serves point reads until newer data is flushed or a sna
     engine.put(key, Uint8Array.of(revision), revision, 1, revision, 0, 0, 0n, 0);
     await engine.checkpoint(revision, 1, state);
     const record = engine.get(key, NEWEST);
-    // This tree always answers later.
+    // This tree is always asynchronous, so a synchronous result comes from a memtable.
     assert.ok(!(record instanceof Promise));
     assert.is(record?.value[0], revision);
   }

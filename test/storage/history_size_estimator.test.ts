@@ -1,11 +1,11 @@
-/** How much history there is, by revision: what compaction by bytes goes by. */
+/** Tests the per-revision estimate of history size that drives size-based compaction. */
 import * as assert from 'uvu/assert';
 import { HistorySizeEstimator } from '../../src/storage/engine/history_size_estimator.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;
 
-/** `count` overwrites of so many bytes each, one a revision. */
+/** Records `count` overwrites of `bytes` bytes, one per revision. Returns the last revision. */
 function overwrite(history: HistorySizeEstimator, from: number, count: number, bytes: number): number {
   for (let revision = from + 1; revision <= from + count; revision++) {
     history.put(bytes, false);

@@ -1,5 +1,6 @@
 /**
- * A tree that never answers at once, around one that does: every answer is a promise, and pages are small. Flushes can be held back or made to fail.
+ * Wraps a synchronous tree to make it asynchronous. Every read returns a promise, and pages are small. Tests
+ * can delay or fail flushes.
  */
 import {
   type AppliedState,
@@ -14,13 +15,13 @@ import type { Run, Tree, TreeSnapshot, TreeStats } from '../../src/storage/tree.
 export class LateTree implements Tree {
   readonly kind = 'tables';
   readonly synchronous = false;
-  /** Look-ups that went to the tree. */
+  /** Number of `get` calls. */
   gets = 0;
-  /** Fails the next flushes and checkpoints, one each. */
+  /** Errors to inject. Each flush or checkpoint consumes one. */
   readonly failures: Error[] = [];
-  /** Waited for before a flush takes place. */
+  /** Each flush awaits this promise before it starts. */
   gate: Promise<void> = Promise.resolve();
-  /** How far its compaction is behind. */
+  /** The compaction backlog that the tree reports. */
   pressure = 0;
   readonly #tree: Tree;
 
@@ -90,13 +91,16 @@ export class LateTree implements Tree {
   }
 }
 
-/** One that can answer at once as well, as Kvorum's own tables can while their files are cold. */
+/**
+ * An asynchronous tree that also supports blocking reads, like Kvorum's own tables when their files are not
+ * cached.
+ */
 export class ColdTree extends LateTree {
   readonly getNow: (key: Uint8Array, revision: number) => StoredRecord | undefined;
   scanNow: (request: ScanRequest) => ScanPage;
-  /** Reads that could not wait. */
+  /** Number of blocking reads. */
   readsNow = 0;
-  /** Bytes of keys and values in the pages that could wait, and in the largest page that could not. */
+  /** Key and value bytes: the total of all asynchronous scans, and the largest page of a blocking scan. */
   bytesAhead = 0;
   largestPageNow = 0;
 
@@ -125,7 +129,7 @@ function bytesOf({ records }: ScanPage): number {
   return records.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
 }
 
-/** The state is read at once, the answer comes a turn later. */
+/** Runs `ask` in the next event loop turn. */
 async function later<T>(ask: () => Promise<T>): Promise<T> {
   await new Promise((resolve) => setImmediate(resolve));
   return ask();

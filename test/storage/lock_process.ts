@@ -1,7 +1,8 @@
 /**
- * A process that locks and unlocks a directory as it is told, a word a line: `lock`, `release`. Answers each with a line: `locked`, `released`, or what the error says.
+ * A child process that locks and unlocks a directory. It reads one command per line, `lock` or `release`, and
+ * prints `locked`, `released` or the error.
  *
- *     node lock_process.js DIRECTORY [PLATFORM]     PLATFORM: what process.platform is to say
+ *     node lock_process.js DIRECTORY [PLATFORM]     PLATFORM overrides process.platform
  */
 import { createInterface } from 'node:readline';
 

@@ -1,4 +1,7 @@
-/** The memtable against a plain model, on the release and on the debug build (whose assertions watch its invariants). */
+/**
+ * Compares the memtable with a reference model, on the release build and on the debug build, which asserts
+ * invariants.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { FLAG_TOMBSTONE, type StoredRecord } from '../../src/record.ts';
@@ -58,7 +61,7 @@ const anyRevision = fc.oneof(fc.integer({ min: 0, max: 200 }), fc.constant(Numbe
 const anyEnd = fc.option(anyBound, { nil: undefined });
 
 for (const build of ['release', 'debug'] as const) {
-  // One memtable serves all runs of a property: every run also shows that a reset leaves nothing behind.
+  // All runs of a property share one memtable, so each run also checks that a reset clears all state.
   const memtable = new Memtable({ sizeBytes: 1 << 20, build, hashSeed: 77n });
 
   test(`${build}: point reads at any revision give what the model gives`, () => {
@@ -182,7 +185,7 @@ for (const build of ['release', 'debug'] as const) {
       }
       assert.equal(seen, reverse ? sorted.toReversed() : sorted);
     }
-    // A flush is such a walk; scans go on while it waits for the disk, and use the same batch in memory.
+    // A flush iterates like this. Scans run while it waits for the disk, and they use the same batch buffer.
     const walked: string[] = [];
     for (const record of memtable.records()) {
       walked.push(Buffer.from(record.key).toString());

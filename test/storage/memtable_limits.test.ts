@@ -1,4 +1,7 @@
-/** What the memtable does at its edges: sizes, growth beyond the soft size, the end of memory, recycling, and readers in other threads. */
+/**
+ * Tests memtable edge cases: size limits, growth past the soft limit, memory exhaustion, reuse and readers in
+ * other threads.
+ */
 
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
@@ -32,7 +35,7 @@ function put(memtable: Memtable, key: string | Uint8Array, value: Uint8Array, re
   memtable.put(typeof key === 'string' ? Buffer.from(key) : key, value, revision, revision, 1, 0, 0, 0n, 0);
 }
 
-/** Everything that a caller can see of a memtable. */
+/** Returns the observable state of a memtable. */
 function state(memtable: Memtable): unknown {
   const { recordCount, keyCount, dataBytes, largestRevision, smallestRevision } = memtable;
   const records = [...memtable.records()].map((r) => [
@@ -119,7 +122,7 @@ for (const build of ['release', 'debug'] as const) {
   });
 
   test(`${build}: where memory is too short to double the hash index, keys still fit and are found`, () => {
-    // At 2560 keys the next table of 64 KiB does not fit any more, while hundreds of keys do.
+    // At 2560 keys the next hash table (64 KiB) no longer fits, but hundreds more keys do.
     const memtable = new Memtable({ sizeBytes: 256 * 1024, build, maximumBytes: 448 * 1024 });
     put(memtable, 'padding', Buffer.alloc(10_000), 1);
     const keys: string[] = [];
@@ -203,7 +206,7 @@ test('a recycled memtable shows nothing of its past', () => {
   assert.equal(again.scan(EVERYTHING), { records: [], more: false });
   assert.equal(again.scan({ ...EVERYTHING, reverse: true }), { records: [], more: false });
   for (let i = 0; i < 5000; i++) assert.is(again.find(Buffer.from(`old${i}`)), 0);
-  // Lower revisions than in its past are fine, and nodes lie elsewhere than before.
+  // The reused memtable accepts lower revisions than before, and places its nodes at different addresses.
   for (let i = 0; i < 3000; i++) put(again, `new${i % 700}`, EMPTY, i + 1);
   assert.is(again.keyCount, 700);
   assert.is(again.smallestRevision, 1);
@@ -225,7 +228,10 @@ test('the pool keeps no more than it may, drops memories that grew far, and refu
   assert.is(pool.acquire(), a);
 });
 
-/** Walks level 0 by the documented layout (docs/formats/memtable.md), without any call into the writer's instance. */
+/**
+ * Worker source that walks skip list level 0 using the layout in docs/formats/memtable.md. It never calls the
+ * writer's WASM instance.
+ */
 const READER = `
 const { parentPort, workerData } = require('node:worker_threads');
 const HEAD = 4096 + 256;

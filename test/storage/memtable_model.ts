@@ -1,4 +1,4 @@
-/** A plain model of the memtable (a sorted array, no cleverness), and generators of keys that are hard for it. */
+/** A reference model of the memtable (a sorted array) and generators of edge-case keys. */
 import * as fc from 'fast-check';
 import {
   FLAG_TOMBSTONE,
@@ -9,7 +9,7 @@ import {
 } from '../../src/record.ts';
 
 export class MemtableModel {
-  /** In record order. */
+  /** Sorted by key, then newest revision first. */
   readonly all: StoredRecord[] = [];
 
   put(record: StoredRecord): void {
@@ -67,7 +67,7 @@ function page(records: StoredRecord[], limit: number, maxBytes: number): ScanPag
   return { records: taken, more: taken.length < records.length };
 }
 
-/** What a record looks like when all that is compared is plain. */
+/** Returns the record with its key and value in hex, for deep comparison. */
 export function plain(record: StoredRecord | undefined): unknown {
   if (record === undefined) return undefined;
   return { ...record, key: hex(record.key), value: hex(record.value) };
@@ -81,11 +81,11 @@ function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex');
 }
 
-/** Bytes that make prefixes, neighbours and the ends of the order likely. */
+/** Bytes that often produce prefixes, adjacent keys and the extremes of the sort order. */
 const edgyByte = fc.constantFrom(0x00, 0x01, 0x61, 0x62, 0x7f, 0x80, 0xff);
 const shortKey = fc.uint8Array({ minLength: 1, maxLength: 3 });
 const edgyKey = fc.array(edgyByte, { minLength: 1, maxLength: 20 }).map((bytes) => Uint8Array.from(bytes));
-/** Keys with a long shared beginning, whose difference lies behind the first words. */
+/** Keys with a long common prefix, which differ only after the first machine words. */
 const longKey = fc
   .tuple(fc.constantFrom(7, 8, 9, 15, 16, 17, 300), fc.array(edgyByte, { maxLength: 3 }))
   .map(([length, tail]) => Uint8Array.from([...new Array<number>(length).fill(0x61), ...tail]));
@@ -109,7 +109,7 @@ export interface Write {
   readonly expiresAtMs: number;
 }
 
-/** Writes over few keys, so that overwrites are common. */
+/** Generates writes to only a few keys, so that overwrites are common. */
 export const anyWrites = fc.array(anyKey, { minLength: 1, maxLength: 25 }).chain((keys) =>
   fc.array(
     fc.record({

@@ -1,4 +1,6 @@
-/** A memtable that sorts its keys in batches answers like one that sorts at every put. */
+/**
+ * Tests that a memtable that sorts keys in batches returns the same results as one that sorts on every put.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { Memtable } from '../../src/storage/memtable/memtable.ts';

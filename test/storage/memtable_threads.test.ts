@@ -1,4 +1,7 @@
-/** Several threads over one memtable's memory: slots keep them apart, views follow its growth, and published revisions are seen whole. */
+/**
+ * Tests threads that share a memtable's memory: slots isolate them, views follow memory growth, and published
+ * revisions appear atomically.
+ */
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
@@ -49,7 +52,10 @@ test('reader slots do not count as data: such a memtable takes as much as any', 
   assert.is(fill(plain), fill(shared));
 });
 
-/** Runs in the worker: reads random keys at the newest published revision until told to stop, and checks each value against its own words. */
+/**
+ * Worker source that reads random keys at the newest published revision until it is stopped. It checks that
+ * each value is self-consistent.
+ */
 const READER = `
 import { parentPort, workerData } from 'node:worker_threads';
 const { MemtableMemory } = await import(workerData.modules + 'memtable_memory.js');

@@ -1,4 +1,7 @@
-/** A plain model of versioned records, and random ones to fill it with: what trees and the engine are compared against. */
+/**
+ * A reference model of versioned records, with random record generators. Tests compare the trees and the
+ * engine against it.
+ */
 import {
   compareKeys,
   compareRecords,
@@ -11,7 +14,7 @@ import {
 import type { Run } from '../../src/storage/tree.ts';
 import { bytes } from '../bytes.ts';
 
-/** A record in one line that can be compared and read. */
+/** Formats a record as one readable line for comparison. */
 export function show(record: StoredRecord | undefined): string {
   if (record === undefined) return 'none';
   const key = Buffer.from(record.key).toString('latin1');
@@ -26,14 +29,16 @@ export function showAll(records: readonly StoredRecord[]): string[] {
   return records.map(show);
 }
 
-/** A run from records in any order. */
+/** Builds a sorted run from unsorted records. */
 export function runOf(records: readonly StoredRecord[]): Run {
   const sorted = [...records].sort(compareRecords);
   const dataBytes = sorted.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
   return { recordCount: sorted.length, dataBytes, records: () => sorted.values() };
 }
 
-/** Keys that share prefixes, are prefixes of each other, and use the ends of the byte range. */
+/**
+ * Returns a random key. The keys share prefixes, are prefixes of each other and contain the bytes 0 and 255.
+ */
 export function randomKey(random: () => number): Uint8Array {
   const kind = Math.floor(random() * 10);
   if (kind === 0) return Uint8Array.of(1, 0, Math.floor(random() * 3));
@@ -44,7 +49,7 @@ export function randomKey(random: () => number): Uint8Array {
 
 export class RecordModel {
   revision = 0;
-  /** All ever written, by key (latin1), newest first. */
+  /** Every record ever written, by key (latin1), newest first. */
   readonly #keys = new Map<string, StoredRecord[]>();
   #sorted: StoredRecord[] | undefined;
 
@@ -73,7 +78,7 @@ export class RecordModel {
       ?.find((record) => record.modRevision <= revision);
   }
 
-  /** The next put or tombstone of a random key, as the state machine would write it. */
+  /** Returns the next put or tombstone for a random key, as the state machine would write it. */
   randomWrite(random: () => number, maxValueBytes = 200): StoredRecord {
     const key = randomKey(random);
     const previous = this.get(key, Number.MAX_SAFE_INTEGER);
@@ -120,7 +125,7 @@ export class RecordModel {
     return cut(shown, request.limit, request.maxBytes);
   }
 
-  /** What must still be there after compaction at `revision`. */
+  /** Returns the records that must survive compaction at `revision`. */
   retained(revision: number): StoredRecord[] {
     let key: Uint8Array | undefined;
     return this.records.filter((record) => {
@@ -131,7 +136,7 @@ export class RecordModel {
     });
   }
 
-  /** One that goes its own way from here. */
+  /** Returns an independent copy. */
   copy(): RecordModel {
     const copy = new RecordModel();
     copy.revision = this.revision;

@@ -1,4 +1,7 @@
-/** A process that is killed in the middle of flushes leaves a RocksDB tree that holds whole flushes only, and at least those that were acknowledged. */
+/**
+ * Kills a process while it flushes to a RocksDB tree. The tree must contain only complete flushes, including
+ * all acknowledged ones.
+ */
 import { spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -10,7 +13,7 @@ import { test } from '../suite.ts';
 import { plainRecord, runOf } from './record_model.ts';
 import { disk, loadOrSkip, ports } from './rocksdb_lab.ts';
 
-/** Records of one flush: enough for several batches. */
+/** Records per flush, enough to fill several write batches. */
 const ROWS = 3000;
 const NEWEST = Number.MAX_SAFE_INTEGER;
 
@@ -20,7 +23,7 @@ function recordsOf(flush: number) {
   );
 }
 
-/** Flushes for ever, telling each flush that was acknowledged. */
+/** Flushes in an endless loop and prints the number of each acknowledged flush. */
 async function flushUntilKilled(path: string): Promise<void> {
   const tree = await RocksDbTree.open({ disk, path, ports });
   for (let flush = (tree.durable?.index ?? 0) + 1; ; flush++) {
@@ -29,7 +32,10 @@ async function flushUntilKilled(path: string): Promise<void> {
   }
 }
 
-/** Runs the child and kills it some milliseconds after it acknowledged a flush; gives the last flush acknowledged. */
+/**
+ * Starts the child and kills it `delayMs` after its first acknowledged flush. Returns the number of the last
+ * acknowledged flush.
+ */
 function killedChild(path: string, delayMs: number): Promise<number> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [fileURLToPath(import.meta.url), path], {

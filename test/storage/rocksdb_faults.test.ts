@@ -1,4 +1,7 @@
-/** The RocksDB tree where something is wrong: a binding that aborts the process, one that fails to write, damaged rows; and its order of rows. */
+/**
+ * Tests the RocksDB tree's row order and its handling of faults: a binding that aborts the process, failed
+ * writes and corrupt rows.
+ */
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -32,7 +35,7 @@ import { disk, ports } from './rocksdb_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
 
-/** A package in a directory of its own, to be probed. */
+/** Writes a package for the probe to a temporary directory and calls `run` with its path. */
 async function withPackage(source: string, run: (path: string) => Promise<void>): Promise<void> {
   const directory = await mkdtemp(join(tmpdir(), 'kvorum-probe-'));
   try {
@@ -165,7 +168,7 @@ test('row keys and states of another form are called damage', () => {
   }
 });
 
-/** A database in memory that fails when told to. */
+/** An in-memory database with injectable read and write failures. */
 class FakeDatabase implements LevelDatabase {
   readonly rows = new Map<string, Buffer>();
   failWrites = false;

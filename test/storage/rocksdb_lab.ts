@@ -1,4 +1,7 @@
-/** Whether the RocksDB tree can run on this machine, and trees in directories that are removed afterwards. */
+/**
+ * RocksDB test fixtures: checks that the binding loads on this machine, and creates trees in temporary
+ * directories.
+ */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -11,7 +14,7 @@ import { loadRocksDb, RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree
 export const ports = realPorts();
 export const disk = new NodeDisk();
 
-/** The binding; prints `skipped: ...` and gives undefined where it does not load. */
+/** Loads the binding. Prints `skipped: ...` and returns undefined if it is unavailable. */
 export async function loadOrSkip(): Promise<LevelOpen | undefined> {
   try {
     return await loadRocksDb(ports.timers);

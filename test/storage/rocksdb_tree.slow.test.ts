@@ -1,4 +1,7 @@
-/** The tree on RocksDB: the suite of all trees and what is its own: unfinished flushes, directories, damage. */
+/**
+ * Runs the tree conformance suite on RocksDB, plus RocksDB-specific tests of incomplete flushes, directories
+ * and corruption.
+ */
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/record.ts';
@@ -34,7 +37,7 @@ function stateAt(index: number): { index: number; term: number; state: Uint8Arra
   return { index, term: 1, state: Buffer.from(`state ${index}`) };
 }
 
-/** A run whose records end with an error. */
+/** Returns a run whose iterator throws after the last record. */
 function brokenRun(records: readonly StoredRecord[]): Run {
   return {
     ...runOf(records),
@@ -72,7 +75,8 @@ if (binding !== undefined) {
   withPlace('a flush that a crash cut short is neither seen nor left behind', async (place) => {
     const long = new Uint8Array(1000);
     await place.tree.flush(runOf([plainRecord('a', 1, long), plainRecord('b', 2, long)]), stateAt(2));
-    // The second flush rewrites a version of the first (as internal records may) and is long enough for several batches.
+    // The second flush overwrites a version from the first, which is allowed for internal records. It spans
+    // several batches.
     const second = [plainRecord('a', 1, bytes('rewritten'))];
     for (let i = 0; i < 5000; i++) second.push(plainRecord(`a${String(i).padStart(5, '0')}`, 3 + i, long));
     await place.tree.flush(brokenRun(second), stateAt(5003)).then(
@@ -101,7 +105,7 @@ if (binding !== undefined) {
     await check(place.tree);
     assert.is(place.tree.stats().recordCount, 2, 'what was left of it is gone');
     assert.not(place.tree.mayContain(bytes('a04000')));
-    // The log brings the same flush again, under the same number.
+    // Log replay repeats the flush with the same number.
     await place.tree.flush(runOf(second), stateAt(5003));
     assert.is((await place.tree.versions(ALL_VERSIONS)).records.length, 5002);
     assert.is((await place.tree.get(bytes('a'), NEWEST))?.value.length, 9, 'the newer flush counts');

@@ -1,4 +1,7 @@
-/** Calls that fail for want of descriptors, memory or threads are tried again; nothing else is, and a sync never. */
+/**
+ * Tests that a call is retried only if the system is out of descriptors, memory or threads. A sync is never
+ * retried.
+ */
 import * as assert from 'uvu/assert';
 import { retryOnShortage } from '../../src/storage/disk/shortage.ts';
 import { test } from '../suite.ts';
@@ -14,7 +17,10 @@ interface Outcome {
   readonly warnings: readonly string[];
 }
 
-/** Runs a call that fails with each of `errors` in turn, the last one for ever where `lasts`, in virtual time. */
+/**
+ * Runs, in virtual time, a call that throws each of `errors` in turn. If `lasts` is true, the last error
+ * repeats forever.
+ */
 async function outcomeOf(errors: readonly Error[], lasts = false): Promise<Outcome> {
   let calls = 0;
   let waitedMs = 0;

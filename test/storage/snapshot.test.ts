@@ -1,4 +1,4 @@
-/** Snapshot files: what is written comes back, and no damage goes unnoticed. */
+/** Tests that snapshot files round-trip and that all corruption is detected. */
 import { crc32 } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -16,7 +16,7 @@ import { plainRecord, RecordModel, show, showAll } from './record_model.ts';
 
 const APPLIED = { index: 2 ** 40 + 3, term: 7, state: Uint8Array.from({ length: 300 }, (_, i) => i % 256) };
 
-/** Pages of records for the writer. */
+/** Returns a function that supplies the records to the writer one page at a time. */
 function pages(records: readonly StoredRecord[], size: number): () => StoredRecord[] {
   let at = 0;
   return () => {
@@ -78,10 +78,10 @@ test('a record that breaks every limit is refused by the encoder and by the deco
   assert.throws(() =>
     encodeRecord(new Uint8Array(1_000), 0, { ...plainRecord('a', 1, new Uint8Array(1)), flags: 64 }),
   );
-  // keyLength 2^27
+  // Encodes a key length of 2^27.
   const bytes = Uint8Array.of(1, 0x80, 0x80, 0x80, 0x40, 0, 0, 0, 0, 0, 0, 0, 0);
   assert.throws(() => new RecordReader(bytes).read(0), /longer than allowed/);
-  // A revision of 70 bits.
+  // Encodes a 70-bit revision.
   assert.throws(() => new RecordReader(new Uint8Array(20).fill(0xff)).read(0), /out of range/);
 });
 

@@ -1,4 +1,4 @@
-/** The snapshots of a node: made, sent piece by piece, received piece by piece, over crashes. */
+/** Tests a node's snapshot store: creation, chunked sending and receiving, and crash recovery. */
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
@@ -36,7 +36,7 @@ function viewAt(index: number): TreeSnapshot {
 
 const open = (disk: MemoryDisk): Promise<SnapshotStore> => SnapshotStore.open({ disk, path: '/snapshots' });
 
-/** The bytes of the snapshot at an index, as a sender would read them. */
+/** Reads the snapshot at `index` in chunks, as a sender does. */
 function bytesOfSnapshot(store: SnapshotStore, index: number): Uint8Array {
   const parts: Uint8Array[] = [];
   for (let offset = 0; ; ) {
@@ -48,7 +48,7 @@ function bytesOfSnapshot(store: SnapshotStore, index: number): Uint8Array {
   }
 }
 
-/** Sends what `target` wants until it has everything. */
+/** Sends the chunks that `target` requests until it has `until` bytes. */
 function send(
   target: SnapshotStore,
   key: { index: number; term: number; sizeBytes: number },
@@ -224,7 +224,8 @@ test('a crash at any disk operation leaves a store that opens with a whole snaps
       for await (const page of reader.records()) records.push(...page.map(copyRecord));
       assert.equal(showAll(records), showAll(recordsFor(latest.index)));
       if (latest.index < 8) {
-        // Whatever came in before the crash: the transfer can be ended, if need be from the start.
+        // The transfer can complete regardless of what arrived before the crash, though it may have to
+        // restart.
         send(again, key, bytes);
         if ((await codeOrMessageOf(again.finishIncoming())) !== 'fine') {
           send(again, key, bytes);
@@ -333,7 +334,7 @@ test('a damaged snapshot keeps no store from opening, one of a later release is 
   await store.create(viewAt(6));
   await store.close();
   const [name] = await disk.list('/snapshots');
-  // Neither the checksum of today's format nor that of the other version fits.
+  // The checksum matches neither under the current format version nor under the other one.
   disk.damage(`/snapshots/${name}`, 8, 3);
   disk.damage(`/snapshots/${name}`, 33, 1);
   store = await open(disk);

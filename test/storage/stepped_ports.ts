@@ -1,4 +1,4 @@
-/** Ports whose time stands still until a test moves it, and whose `afterIo` a test may hold back. */
+/** Ports with a manually advanced clock. A test can also defer their `afterIo` callbacks. */
 import type { Ports, TimerHandle } from '../../src/ports.ts';
 import { seeded } from '../seeded.ts';
 
@@ -35,13 +35,13 @@ export class SteppedPorts implements Ports {
     return this.#timers.length;
   }
 
-  /** Runs what waits in `afterIo`, and lets promises settle. */
+  /** Runs the deferred `afterIo` callbacks and lets promises settle. */
   async step(): Promise<void> {
     for (const run of this.#waiting.splice(0)) run();
     await new Promise((resolve) => setImmediate(resolve));
   }
 
-  /** Lets everything that waits run from now on. */
+  /** Runs the deferred callbacks and stops deferring new ones. */
   release(): void {
     this.held = false;
     for (const run of this.#waiting.splice(0)) run();

@@ -1,4 +1,7 @@
-/** The tree of tables: the suite of all trees, on the disk in memory (jobs on this thread) and on the real one (jobs on their own thread). */
+/**
+ * Runs the tree conformance suite on `TablesTree`, on an in-memory disk with inline jobs and on the real disk
+ * with a worker thread.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** What every tree must keep (src/storage/tree.ts): one suite, run by each implementation's test file. */
+/** The conformance suite for the contract in src/storage/tree.ts. Each implementation's test file runs it. */
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -25,10 +25,10 @@ import {
 const NEWEST = Number.MAX_SAFE_INTEGER;
 const EVERYTHING = { start: new Uint8Array(0), end: undefined };
 
-/** A tree and how to open it again. */
+/** A tree under test that can be reopened. */
 export interface TreeFixture {
   readonly tree: Tree;
-  /** Closes the tree and opens it anew from what is on disk. */
+  /** Closes the tree and reopens it from disk. */
   reopen(): Promise<Tree>;
   dispose(): Promise<void>;
 }
@@ -66,7 +66,7 @@ async function* pagesOf(
   for (let at = 0; at < records.length; at += size) yield records.slice(at, at + size);
 }
 
-/** Writes `count` random versions to the model and gives them. */
+/** Adds `count` random versions to the model and returns them. */
 function writeSome(
   model: RecordModel,
   random: () => number,
@@ -82,7 +82,10 @@ function writeSome(
   return records;
 }
 
-/** Everything between what must be kept and what was ever written, in order, nothing twice. */
+/**
+ * Asserts that `actual` is sorted without duplicates, includes every record that must survive compaction, and
+ * has only records that were written.
+ */
 function assertAllowed(
   actual: readonly StoredRecord[],
   model: RecordModel,
@@ -111,7 +114,7 @@ async function assertSameReads(
     const revision = random() < 0.5 ? NEWEST : from + Math.floor(random() * (to - from + 1));
     const wanted = model.get(key, revision);
     const found = await tree.get(key, revision);
-    // A tombstone with nothing below it may have been dropped by compaction.
+    // Compaction may drop a tombstone that shadows no older version.
     if (found === undefined && wanted !== undefined) {
       assert.ok((wanted.flags & FLAG_TOMBSTONE) !== 0 && wanted.modRevision <= from, `lost ${show(wanted)}`);
     } else assert.is(show(found), show(wanted));

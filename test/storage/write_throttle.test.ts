@@ -1,10 +1,10 @@
-/** The throttle that makes writers wait a little instead of a lot. */
+/** Tests the write throttle, which replaces long write stalls with short delays. */
 
 import * as assert from 'uvu/assert';
 import { memtablePressure, WriteThrottle } from '../../src/storage/engine/write_throttle.ts';
 import { test } from '../suite.ts';
 
-/** Writes as fast as the throttle lets, for `ms`: bytes let in, and the longest wait. */
+/** Writes for `ms` as fast as the throttle allows. Returns the bytes admitted and the longest delay. */
 function write(
   throttle: WriteThrottle,
   fromMs: number,

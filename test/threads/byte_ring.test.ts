@@ -1,4 +1,4 @@
-/** The ring of frames against a queue, and between two threads. */
+/** Tests the frame ring buffer against a reference queue and between two threads. */
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,6 @@
-/** Both ends of a mailbox in one thread: time-outs, bounds, replies of every size, and what nobody sends. */
+/**
+ * Tests both ends of a mailbox in one thread: timeouts, limits, replies of every size and invalid messages.
+ */
 import { MessageChannel } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

@@ -1,4 +1,4 @@
-/** Reader threads of an embedded store: the API, its errors, and the ends of threads. */
+/** Tests the reader threads of an embedded store: the API, its errors and thread termination. */
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -15,10 +15,10 @@ import { suite } from '../suite.ts';
 
 const encoder = new TextEncoder();
 
-/** Trees whose memory readers share, and one where they have to ask. */
+/** The tree under test. Readers share memory with 'tables', but must send requests to read from 'rocksdb'. */
 let tree: 'tables' | 'rocksdb' = 'tables';
 
-/** A module for a reader's thread: the body of its default export, which has `reader` and `args`. */
+/** Builds a reader thread module whose default export runs `body` with `reader` and `args` in scope. */
 function code(body: string): URL {
   const text = `const text = (bytes) => bytes === undefined ? undefined : Buffer.from(bytes).toString();
 const failure = (run) => { try { run(); return 'nothing'; } catch (error) { return error.code; } };
@@ -51,7 +51,7 @@ interface Seen {
   readonly batch: { revision: number };
 }
 
-/** Runs the tests of readers over a tree. */
+/** Runs the reader tests on the given kind of tree. */
 export function readerTests(kind: 'tables' | 'rocksdb'): void {
   const test = suite(`readers, ${kind}`);
   test.before(() => {
@@ -145,7 +145,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
         assert.is(answer.newest, 'newer');
         assert.equal(answer.older, large);
         assert.is(answer.back.length, 3_000_000);
-        // RocksDB's values are Buffers.
+        // Convert the value, because RocksDB returns Buffers.
         assert.equal(new Uint8Array((await store.get('large'))!), new Uint8Array(3_000_000).fill(9));
         assert.equal(
           await store.get('after'),
@@ -261,7 +261,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       await thread!.terminate();
       assert.is(await busy, 'UNAVAILABLE');
       assert.not(thread!.running);
-      // At moments from before the thread has begun to when it reads.
+      // Terminate the thread at various points, from before it starts until it is reading.
       for (let turns = 0; turns < 40; turns += 8) {
         const early = codeOrMessageOf(thread!.run(code('for (;;) reader.get("a");')));
         for (let i = 0; i < turns; i++) await store.put('a', '1');
@@ -308,7 +308,8 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
           );
           assert.is(await codeOrMessageOf(thread!.run(code('return 1;'))), 'LOCKED');
         }
-        // By the end of the thread the first time, by the close of the reader the second time.
+        // The reader slot is freed by thread exit in the first round, and by closing the reader in the
+        // second.
         if (!close) await once(worker, 'exit');
         let again: unknown;
         while (again === undefined) {

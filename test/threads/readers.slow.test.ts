@@ -1,4 +1,4 @@
-/** Readers over Kvorum's own tables, whose memory they share. */
+/** Runs the reader tests on Kvorum's own tables, which readers access through shared memory. */
 import { readerTests } from './reader_tests.ts';
 
 readerTests('tables');

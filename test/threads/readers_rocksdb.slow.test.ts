@@ -1,4 +1,7 @@
-/** Readers over RocksDB, which they have to ask for what is in no memtable. A file of its own: each has a limit of time. */
+/**
+ * Runs the reader tests on RocksDB, where readers must request any data that is not in a memtable. This is a
+ * separate file because the time limit applies per file.
+ */
 import { loadOrSkip } from '../storage/rocksdb_lab.ts';
 import { readerTests } from './reader_tests.ts';
 

@@ -1,4 +1,7 @@
-/** The stress test of reader threads: full speed for KVORUM_STRESS_MS, with memory that stays as it is. */
+/**
+ * Runs the reader thread stress test at full speed for KVORUM_STRESS_MS and checks that memory use stays
+ * stable.
+ */
 
 import * as assert from 'uvu/assert';
 import { timeBudgetMs } from '../budget.ts';
@@ -19,7 +22,8 @@ test(`every read of four threads is one that was right at the time (${seconds} s
   assert.ok(report.writes > 100 && report.kills > 0, JSON.stringify(report));
   assert.ok(report.gets > 100 && report.snapshots > 10, JSON.stringify(report));
   const grownBytes = report.lateBytes - report.earlyBytes;
-  // New threads for those that were killed, and memories of scans and merges, which are used again, come to far less. What is dropped instead of used again shows here.
+  // Restarted threads and the pooled WASM memories of scans and merges need far less than this. Memories that
+  // are dropped instead of reused would exceed it.
   assert.ok(grownBytes < 256 * MIB, `resident memory grew by ${Math.round(grownBytes / MIB)} MiB`);
 });
 

@@ -1,4 +1,4 @@
-/** The stress test of reader threads for a few seconds; readers_stress.slow.test.ts runs it for a minute. */
+/** Runs the reader thread stress test for a few seconds. readers_stress.slow.test.ts runs it for a minute. */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';

@@ -1,4 +1,7 @@
-/** The stress test of reader threads: one writer at full speed over small memtables, readers that check every read, threads that die in the middle. */
+/**
+ * The reader thread stress test. One writer runs at full speed with small memtables, while reader threads
+ * verify every read and are periodically killed.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,15 +13,15 @@ import type { StressArgs } from './stress_reader.ts';
 import { keyOf, pairOf, stressValue, WORD, WORDS } from './stress_schedule.ts';
 
 const MODULE = new URL('./stress_reader.js', import.meta.url);
-/** Transactions under way at a time. */
+/** The number of transactions in flight at a time. */
 const WINDOW = 32;
 
 export interface StressOptions {
-  /** At least; until `minGets` reads were done, at most ten times as long. */
+  /** The minimum duration. The test runs up to ten times as long to reach `minGets` reads. */
   readonly seconds: number;
   readonly minGets: number;
   readonly readers: number;
-  /** A thread is terminated and started anew so often. */
+  /** The interval at which a thread is terminated and restarted. */
   readonly killEveryMs: number;
   readonly config?: ConfigInput['storage'];
 }
@@ -31,7 +34,7 @@ export interface StressReport {
   compacted: number;
   writes: number;
   kills: number;
-  /** Resident memory when a third of the time was over, and at the end. */
+  /** Resident memory after a third of the run, and at the end. */
   earlyBytes: number;
   lateBytes: number;
 }
@@ -107,7 +110,7 @@ async function run(store: EmbeddedStore, options: StressOptions): Promise<Stress
   return report;
 }
 
-/** Runs the checks in a thread, again whenever it was terminated. */
+/** Runs the checks in a reader thread, and restarts them whenever the thread is terminated. */
 async function keepReading(thread: ReaderThread, args: StressArgs, isOver: () => boolean): Promise<void> {
   while (!isOver()) {
     try {

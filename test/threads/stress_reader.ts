@@ -1,10 +1,13 @@
-/** One reader thread of the stress test: reads in every way that there is until it is told to stop, and throws at the first thing that is not as it must be. */
+/**
+ * A reader thread of the stress test. It uses every read method until it is stopped, and throws on the first
+ * wrong result.
+ */
 import { KvError } from '../../src/errors.ts';
 import type { Reader, ReaderSnapshot } from '../../src/threads/reader.ts';
 import { checkValue, keyOf, newestOf, PAIRS, WORD } from './stress_schedule.ts';
 
 export interface StressArgs {
-  /** See WORD. */
+  /** Shared flags and counters, indexed by `WORD`. */
   readonly words: SharedArrayBuffer;
   readonly firstRevision: number;
   readonly seed: number;
@@ -70,7 +73,10 @@ class Checker {
     return snapshot;
   }
 
-  /** Both halves of some pairs, at one revision: exactly the transactions up to it. */
+  /**
+   * Reads both keys of random pairs from one snapshot. They must reflect exactly the transactions up to its
+   * revision.
+   */
   #pairs(): void {
     const snapshot = this.#snapshot();
     Atomics.add(this.#words, WORD.SNAPSHOTS, 1);
@@ -122,7 +128,9 @@ class Checker {
     }
   }
 
-  /** Fine where the revision really is too old by now. */
+  /**
+   * Accepts a COMPACTED error only if the snapshot's revision really is compacted. Rethrows any other error.
+   */
   #compacted(error: unknown, snapshot: ReaderSnapshot): void {
     if (!(error instanceof KvError && error.code === 'COMPACTED')) throw error;
     if (Number(error.details['compactRevision']) <= snapshot.revision) throw error;
@@ -139,7 +147,7 @@ export default async function read(reader: Reader, args: StressArgs): Promise<vo
   const checker = new Checker(reader, args);
   for (let turn = 0; !checker.stopped; turn++) {
     checker.turn();
-    // Messages are taken without the event loop as well: it gets a chance only now and then.
+    // Yield only occasionally, because the reader must receive messages without the event loop too.
     if (turn % 4 === 3) await new Promise((resolve) => setImmediate(resolve));
   }
 }

@@ -1,12 +1,13 @@
 /**
- * What the stress test of reader threads writes, known on both sides: revision r writes both keys of pair `pairOf(r)`, with values that name the key, the revision and
- * their own checksum. So whoever reads at a revision knows exactly what it has to see.
+ * The deterministic write schedule that the stress test's writer and readers share. Revision r writes both
+ * keys of pair `pairOf(r)`. Each value encodes its key, its revision and a checksum, so a reader knows
+ * exactly what to expect at any revision.
  */
 import { crc32 } from 'node:zlib';
 
 export const PAIRS = 60;
 
-/** Shared words. The last four count, over all threads: what a terminated thread did counts too. */
+/** Indexes into the shared array. The last four are counters for all threads, including terminated ones. */
 export const WORD = {
   STOP: 0,
   ACKNOWLEDGED: 1,
@@ -19,13 +20,13 @@ export const WORD = {
 export const WORDS = 7;
 const HEADER_BYTES = 16;
 
-/** The pair that a revision writes. Pair 0 is hot. */
+/** Returns the key pair that a revision writes. Pair 0 is hot. */
 export function pairOf(revision: number): number {
   const mixed = Math.imul(revision ^ (revision >>> 7), 0x9e3779b1) >>> 8;
   return mixed % 5 === 0 ? 0 : mixed % PAIRS;
 }
 
-/** The revision that a reader at `revision` sees of a pair; 0: none yet. */
+/** Returns the pair's newest revision at or below `revision`, or 0 if there is none. */
 export function newestOf(pair: number, revision: number, firstRevision: number): number {
   for (let at = revision; at >= firstRevision; at--) if (pairOf(at) === pair) return at;
   return 0;
@@ -35,7 +36,7 @@ export function keyOf(pair: number, half: 0 | 1): string {
   return `pair/${String(pair).padStart(3, '0')}/${half}`;
 }
 
-/** Mostly small, now and then a large one that makes a memtable grow. */
+/** Builds the value for a write. Most values are small; an occasional large one forces a memtable to grow. */
 export function stressValue(pair: number, half: 0 | 1, revision: number): Uint8Array {
   const sizeBytes = revision % 997 === 0 ? 400_000 : 100 + (Math.imul(revision, 2654435761) >>> 22);
   const value = Buffer.alloc(sizeBytes, revision & 255);
@@ -45,7 +46,10 @@ export function stressValue(pair: number, half: 0 | 1, revision: number): Uint8A
   return value;
 }
 
-/** The revision that a value names. @throws Error for one that is not whole, or another key's. */
+/**
+ * Returns the revision encoded in a value.
+ * @throws Error if the value is torn or belongs to another key.
+ */
 export function checkValue(value: Uint8Array, pair: number, half: 0 | 1): number {
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
   if (bytes.length < HEADER_BYTES || crc32(bytes.subarray(4)) !== bytes.readUInt32LE(0))

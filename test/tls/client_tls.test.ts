@@ -1,4 +1,7 @@
-/** What settings of TLS mean together, and which are refused because a port would be less protected than it looks. */
+/**
+ * Tests how TLS settings combine. Combinations that leave a port less protected than they suggest must be
+ * rejected.
+ */
 import * as assert from 'uvu/assert';
 import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
 import { environmentSettings } from '../../src/cli/config/environment.ts';

@@ -1,4 +1,7 @@
-/** Clients that Kvorum did not write, over TLS on both ports of a node: etcdctl, curl, and HTTP of Node.js while certificates are replaced. */
+/**
+ * Tests third-party clients over TLS on both ports of a node: etcdctl, curl, and the Node.js HTTP client
+ * during certificate rotation.
+ */
 // needs: etcdctl
 import { execFile } from 'node:child_process';
 import { copyFileSync } from 'node:fs';
@@ -100,7 +103,10 @@ if (curl !== undefined) {
   });
 }
 
-/** Over one connection as long as it lasts: which certificate it began with, and whether it goes on. */
+/**
+ * Sends a GET through `agent`, which reuses its connection. Returns the status and the Connection header,
+ * which shows whether the connection stays open.
+ */
 function get(agent: Agent): Promise<{ status: number | undefined; connection: string | undefined }> {
   return new Promise((resolve, reject) => {
     const asked = request(`https://${node.tcp}/version`, { agent }, (answer) => {

@@ -1,4 +1,4 @@
-/** One port for TLS and plain connections. */
+/** Tests accepting TLS and plaintext connections on the same port. */
 import { once } from 'node:events';
 import { type AddressInfo, connect as connectPlain, createServer, type Socket } from 'node:net';
 import { type ConnectionOptions, connect, TLSSocket } from 'node:tls';
@@ -47,7 +47,7 @@ async function answer(socket: Socket): Promise<string> {
   socket.on('error', (error: NodeJS.ErrnoException) => {
     text += error.message;
   });
-  // A byte at a time: the first look at a connection may meet half of what it asks for.
+  // Send one byte at a time, because protocol detection must handle a partial first read.
   socket.write('h');
   socket.write('i');
   await new Promise((resolve) => socket.on('close', resolve));

@@ -1,4 +1,7 @@
-/** Our own client over TLS: who gets in and as whom, what the others are told, and certificates that are replaced under it. */
+/**
+ * Tests the Kvorum client over TLS: authentication and identity, the errors that rejected clients get, and
+ * certificate rotation.
+ */
 import { copyFileSync } from 'node:fs';
 import { createServer, connect as dial } from 'node:net';
 import { join } from 'node:path';
@@ -74,7 +77,7 @@ test('whoever is refused is told why, at once', async () => {
     await refusal({ ...as(client), serverName: 'other.example' }),
     /^AUTH_FAILED .*not for the host/,
   );
-  // Each would have had five seconds.
+  // The rejections must be quick: each attempt would take five seconds if it timed out.
   assert.ok(performance.now() - startedMs < 8_000);
   const plain = await startOneServer();
   assert.match(await refusal({ caFile: ca.certificate }, plain.tcp), /^UNSUPPORTED .*does not speak TLS/);

@@ -1,4 +1,7 @@
-/** The command line over TLS: a node with etcd's flags, commands with a certificate, and a node that joins. */
+/**
+ * Tests the CLI over TLS: starting a node with etcd's flags, running commands with a client certificate and
+ * joining a cluster.
+ */
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { testCertificates } from '../certificates.ts';

@@ -1,4 +1,4 @@
-/** Certificates that are replaced while a program uses them. */
+/** Tests certificate rotation in a running process. */
 import { copyFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,4 @@
-/** Certificates and keys as people save them, and what is said of those that do not fit. */
+/** Tests loading certificates and keys in common file formats, and the error messages for unusable ones. */
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,7 @@
-/** Spans of an embedded store, told to a tracer of the test: one a call, with its outcome, and no more than it may know. */
+/**
+ * Tests an embedded store's spans with a recording tracer. Each call has one span, which records the outcome
+ * and leaks no data.
+ */
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
 import { codeOf } from '../outcomes.ts';

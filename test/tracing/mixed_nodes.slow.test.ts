@@ -1,4 +1,7 @@
-/** Nodes and clients that trace beside nodes that do not, such as those of earlier releases: these are sent no trace, and everything works. */
+/**
+ * Tests tracing nodes and clients alongside nodes without tracing, such as older releases. Those nodes must
+ * receive no trace context, and all calls must work.
+ */
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
 import { silentLogger } from '../../src/observability/logger.ts';

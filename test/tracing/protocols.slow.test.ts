@@ -1,4 +1,7 @@
-/** One put through a cluster of three is one trace, whatever protocol it comes by and whichever node takes it: with the SDK of OpenTelemetry, and a receiver that the test starts. */
+/**
+ * Tests that a put on a three-node cluster produces a single trace, for every protocol and receiving node.
+ * Uses the OpenTelemetry SDK and a local span receiver.
+ */
 // needs: nats-server
 import { credentials, Metadata, makeGenericClientConstructor } from '@grpc/grpc-js';
 import { connect as connectNats, headers as natsHeaders } from '@nats-io/transport-node';
@@ -74,7 +77,7 @@ if (binaries !== undefined) {
   const serverThat = (leads: boolean): Server =>
     servers.find(({ nodeId, service }) => (service.status().leader === nodeId) === leads)!;
 
-  /** A put by hand, with the headers of a span. */
+  /** For each protocol, a function that sends a raw put with the given trace headers. */
   const PUTS: Readonly<Record<string, (to: Server, headers: Record<string, string>) => Promise<unknown>>> = {
     rest: (to, headers) =>
       fetch(`http://${to.clientAddress}/v1/kv/rest`, { method: 'PUT', body: VALUE, headers }),
@@ -116,7 +119,7 @@ if (binaries !== undefined) {
   const childrenOf = (spans: readonly ReceivedSpan[], parent: ReceivedSpan | undefined): ReceivedSpan[] =>
     spans.filter((span) => span.parent === parent?.id);
 
-  /** The whole trace of a write, once all of it has come. */
+  /** Waits until all spans of a write's trace have arrived, and returns them. */
   const traceOf = (traceId: string): Promise<ReceivedSpan[]> =>
     eventually(`the trace ${traceId}`, () => {
       const spans = receiver.trace(traceId);
@@ -125,7 +128,7 @@ if (binaries !== undefined) {
       return isWhole && spans.some(({ name }) => name === 'apply') ? spans : undefined;
     });
 
-  /** Checks what stands below the span of the client's call. */
+  /** Checks the descendants of the client call's span. */
   function checkWrite(spans: readonly ReceivedSpan[], call: string, forwarded: boolean | undefined): void {
     const doors = spans.filter(({ parent, name }) => parent === call && name === 'kvorum/write');
     assert.is(doors.length, 1, 'one span of the door');
@@ -138,7 +141,7 @@ if (binaries !== undefined) {
     const named = (name: string): ReceivedSpan | undefined => stages.find((span) => span.name === name);
     for (const name of ['wait for a log entry', 'replicate to a majority', 'apply'])
       assert.ok(named(name), `there is a span ${JSON.stringify(name)}`);
-    // The followers may both have been quicker than the leader's own disk.
+    // The leader's log span may be missing if both followers were faster than its disk.
     const followers = childrenOf(spans, named('replicate to a majority'));
     assert.ok(followers.length + (named('write the log') === undefined ? 0 : 1) >= 2, 'a majority of logs');
     for (const span of [...stages, ...followers])
@@ -149,7 +152,7 @@ if (binaries !== undefined) {
     assert.not(JSON.stringify(spans).includes(VALUE), 'no value in a span');
   }
 
-  // First: stores of other tests end their sessions in traces of their own.
+  // This test must run first, because the other tests' stores emit extra traces when they end their sessions.
   test('a request without a sampled trace leaves no span', async () => {
     const traceId = 'a'.repeat(32);
     const before = receiver.spans.length;
@@ -158,7 +161,7 @@ if (binaries !== undefined) {
       const answer = await fetch(`http://${clientAddress}/v1/kv/x`, { method: 'PUT', body: 'x', headers });
       assert.is(answer.status, 200);
     }
-    // A traced one behind them: whatever they had left would have come before it.
+    // Send a traced request last. Any spans of the earlier requests would arrive before its spans.
     const span = tracing().start('a program', { kind: 'client' })!;
     await PUTS['rest']!(serverThat(true), { traceparent: span.context.traceparent });
     span.end();

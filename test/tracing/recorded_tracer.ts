@@ -1,4 +1,4 @@
-/** A tracer that keeps what it is told, for tests that need no SDK. */
+/** A tracer that records spans in memory, for tests that need no SDK. */
 import type { Attributes, Span, SpanOptions, Tracer } from '../../src/observability/tracing/tracer.ts';
 
 export interface RecordedSpan {
@@ -14,7 +14,7 @@ export class RecordedTracer implements Tracer {
   readonly keys: boolean;
   readonly #samples: boolean;
 
-  /** `samples`: whether there are spans. */
+  /** If `samples` is false, `start` records the call but returns no span. */
   constructor(samples: boolean, keys = false) {
     this.#samples = samples;
     this.keys = keys;

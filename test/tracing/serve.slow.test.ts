@@ -1,4 +1,7 @@
-/** `kvorum serve` with the variables of OpenTelemetry: traces go out, or one line says what is missing. */
+/**
+ * Tests `kvorum serve` with the OpenTelemetry environment variables. It must export traces, or log one line
+ * that says what is missing.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -55,7 +58,7 @@ test('a node sends its spans, the last ones when it stops; --log-format text is 
     env: {
       OTEL_EXPORTER_OTLP_ENDPOINT: receiver.url,
       OTEL_EXPORTER_OTLP_PROTOCOL: 'http/json',
-      // Nothing goes out before the end.
+      // Delay the export until shutdown.
       OTEL_BSP_SCHEDULE_DELAY: '60000',
     },
   });

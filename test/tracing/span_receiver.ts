@@ -1,4 +1,4 @@
-/** A receiver of spans over OTLP/HTTP with JSON, on a free port of this machine. */
+/** An OTLP/HTTP JSON span receiver that listens on a free local port. */
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -58,12 +58,12 @@ export class SpanReceiver {
     return receiver;
   }
 
-  /** For OTEL_EXPORTER_OTLP_ENDPOINT. */
+  /** The value to use for OTEL_EXPORTER_OTLP_ENDPOINT. */
   get url(): string {
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
   }
 
-  /** The spans of one trace, in the order in which they began. */
+  /** Returns the spans of one trace, sorted by start time. */
   trace(traceId: string): ReceivedSpan[] {
     return this.spans.filter((span) => span.traceId === traceId).toSorted((a, b) => a.startMs - b.startMs);
   }

@@ -1,4 +1,7 @@
-/** The way over NATS against the simulated message broker: the suite that all transports run, in virtual time that passes as the suite waits. */
+/**
+ * Runs the transport conformance suite on the NATS connector with a simulated broker. Virtual time advances
+ * while the suite waits.
+ */
 import type { SimProcess } from '../../src/sim/core/sim_process.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';

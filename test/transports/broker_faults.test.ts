@@ -1,6 +1,7 @@
 /**
- * Three nodes that reach each other in two ways, each over a message broker of its own, while brokers, connections and processes fail at random: frames keep their order, and once
- * all is well again every node reaches every other one, and soon in the better way.
+ * Connects three nodes by two routes, each through its own message broker, while brokers, connections and
+ * processes fail at random. Frames must stay in order. After the faults end, all nodes must reconnect and
+ * soon return to the preferred route.
  */
 import * as assert from 'uvu/assert';
 import { messageOf } from '../../src/errors.ts';
@@ -15,15 +16,15 @@ import { test } from '../suite.ts';
 
 const SEEDS = 40;
 const IDS = [1, 2, 3];
-/** A handshake that was lost runs into its deadline, and a pause follows. */
+/** Allows for a lost handshake to time out, plus the reconnect backoff. */
 const RECOVERED_MS = 8_000;
-/** Better ways are looked for every five seconds. */
+/** The transport probes for a better route every five seconds. */
 const BEST_WAY_MS = 12_000;
 
 const hostOf = (id: number): string => `node-${id}`;
 const bestPlaceOf = (id: number): string => `${hostOf(id)}:1`;
 
-/** A way over a broker that has addresses like TCP. */
+/** Wraps a NATS connector to use TCP-style addresses, which makes it the preferred route. */
 function betterWay(way: NatsConnector, id: number): PeerConnector {
   return {
     scheme: 'tcp',
@@ -41,9 +42,9 @@ class Cluster {
   readonly brokers: readonly MessageBroker[];
   readonly #processes = new Map<number, SimProcess>();
   readonly #transports = new Map<number, StreamTransport>();
-  /** Where each node reaches each other one, by `FROM>TO`. */
+  /** The address that each link uses, keyed by `FROM>TO`. */
   readonly places = new Map<string, string>();
-  /** The last frame that came, by `FROM>TO`. */
+  /** The number of the last frame received on each link, keyed by `FROM>TO`. */
   readonly #last = new Map<string, number>();
   #sent = 0;
 
@@ -94,7 +95,7 @@ class Cluster {
     await this.start(id);
   }
 
-  /** One frame from each node to each other one, as far as they are taken. */
+  /** Tries to send one frame from each running node to every other node. */
   sendAll(sizeBytes: number): void {
     for (const from of IDS)
       for (const to of IDS) {
@@ -134,7 +135,7 @@ class Cluster {
     for (const broker of this.brokers) broker.heal();
   }
 
-  /** Whether a frame passes from every node to every other one. */
+  /** Returns whether every node can deliver a frame to every other node. */
   async isWhole(): Promise<boolean> {
     const before = this.#sent;
     this.sendAll(4);

@@ -1,5 +1,6 @@
 /**
- * What every transport keeps (transports/transport.ts), as tests that each implementation runs with a harness of its own.
+ * The conformance suite for the contract in transports/transport.ts. Each implementation runs it with its own
+ * harness.
  */
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -11,21 +12,27 @@ export interface HarnessOptions {
   readonly maxFrameBytes?: number;
 }
 
-/** One network of nodes for one test. */
+/** A network of nodes, created for a single test. */
 export interface TransportHarness {
-  /** A transport for the node, not started yet; its address is the one that `start` resolves to, passed through `addressOf`. */
+  /**
+   * Creates an unstarted transport for the node. To get its address, pass the result of `start` to
+   * `addressOf`.
+   */
   create(id: number): Transport;
-  /** Where others reach the node that `start` gave this address to. The same again when the node restarts. */
+  /**
+   * Maps the address that `start` returned to the address that peers dial. The result is stable across
+   * restarts.
+   */
   addressOf(id: number, started: string): Promise<string>;
-  /** Makes the node's next start take place somewhere else. */
+  /** Makes the node use a different address on its next start. */
   move(id: number): void;
-  /** Lets the node stop reading while its connections stay open. */
+  /** Makes the node stop reading while its connections stay open. */
   stall(id: number): void;
   resume(id: number): void;
   close(): Promise<void>;
 }
 
-/** A started transport with what it received. */
+/** Wraps a transport and records the frames and events that it receives. */
 export class TestNode {
   readonly id: number;
   readonly transport: Transport;
@@ -34,7 +41,9 @@ export class TestNode {
   readonly connected = new Set<number>();
   readonly lost: string[] = [];
   readonly unreachable = new Set<number>();
-  /** From whom part of a large frame has arrived, and what had arrived whole by then. */
+  /**
+   * For each peer that has delivered part of a large frame, the number of complete frames received by then.
+   */
   readonly receiving = new Map<number, number>();
   onFrame: ((from: number, payload: Uint8Array) => void) | undefined;
 
@@ -61,7 +70,7 @@ export class TestNode {
     return this;
   }
 
-  /** Sends until the transport takes it. */
+  /** Retries until the transport accepts the frame. */
   async sendSurely(to: number, parts: readonly Uint8Array[]): Promise<void> {
     await until(() => this.transport.send(to, parts), `node ${this.id} can send to ${to}`);
   }
@@ -76,7 +85,7 @@ async function pair(harness: TransportHarness): Promise<[TestNode, TestNode]> {
   return [a, b];
 }
 
-/** Bytes that tell which frame of which length they are from. */
+/** Returns pseudo-random bytes determined by a frame's sequence number and length. */
 function pattern(sequence: number, length: number): Uint8Array {
   const bytes = new Uint8Array(length);
   let state = (sequence * 2654435761 + length) >>> 0;
@@ -94,7 +103,7 @@ function numbered(sequence: number, length: number): Uint8Array[] {
   return [head, pattern(sequence, length)];
 }
 
-/** Checks a frame made by `numbered` and gives its number. */
+/** Verifies a frame built by `numbered` and returns its sequence number. */
 function check(payload: Uint8Array): number {
   const view = Buffer.from(payload.buffer, payload.byteOffset, payload.length);
   const sequence = view.readUInt32LE(0);
@@ -106,7 +115,7 @@ function check(payload: Uint8Array): number {
 
 const MIB = 1024 * 1024;
 
-/** Adds the suite to a test file. */
+/** Registers the suite's tests. */
 export function transportConformance(
   test: Test,
   open: (options: HarnessOptions) => Promise<TransportHarness>,
@@ -209,7 +218,7 @@ export function transportConformance(
       const frame = numbered(0, 64 * 1024);
       let taken = 0;
       let refused = 0;
-      // The operating system may take some megabytes before anything piles up here.
+      // The OS may buffer several megabytes before the transport's queue starts to fill.
       await until(
         () => {
           for (let i = 0; i < 16; i++) {
@@ -279,7 +288,7 @@ export function transportConformance(
     harness.move(2);
     const moved = await new TestNode(2, harness.create(2)).start(harness);
     assert.is.not(moved.address, b.address);
-    // Until then the old connection counts as one.
+    // The peer counts as connected until the transport notices that the old connection is gone.
     await until(() => !a.connected.has(2), 'the loss is noticed');
     a.transport.setPeer(2, moved.address);
     await until(() => a.connected.has(2), 'the new place is connected');
@@ -344,7 +353,7 @@ export function transportConformance(
   });
 }
 
-/** Runs something that must reject with a KvError of this code. */
+/** Asserts that `run` rejects with the given error code. */
 export async function rejects(code: string, run: () => Promise<unknown>): Promise<void> {
   let got: unknown;
   try {

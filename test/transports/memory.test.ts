@@ -1,4 +1,4 @@
-/** The in-process network: the suite that all transports run, and the faults it can make. */
+/** Runs the transport conformance suite on the in-process network, and tests its fault injection. */
 
 import * as assert from 'uvu/assert';
 import type { Ports } from '../../src/ports.ts';
@@ -33,7 +33,7 @@ transportConformance(test, async (options) => {
   return harness;
 });
 
-/** Time that passes when the test says so, and chance that a seed decides. */
+/** Ports with a manually advanced clock and seeded randomness. */
 type VirtualPorts = Ports & { run(untilMs?: number): void; nowMs: number };
 
 function virtualPorts(seed = 1): VirtualPorts {

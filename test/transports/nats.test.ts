@@ -1,4 +1,4 @@
-/** The way over a NATS server: the suite that all transports run, against a real server. */
+/** Runs the transport conformance suite on the NATS connector with a real NATS server. */
 // needs: nats-server
 
 import { NatsBus } from '../../src/nats/nats_bus.ts';
@@ -24,7 +24,7 @@ if (binaries !== undefined) {
   transportConformance(test, async (options) => {
     const cluster = `test-${Math.random().toString(36).slice(2)}`;
     const created: { readonly bus: NatsBus; readonly transport: StreamTransport }[] = [];
-    // Each node has its own way to the server, which can stop reading.
+    // Each node connects to the server through its own proxy, which the test can stall.
     const proxies = await Promise.all(
       Array.from({ length: 5 }, async () => {
         const proxy = new TcpProxy(server.address);

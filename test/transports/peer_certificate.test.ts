@@ -1,4 +1,4 @@
-/** Which certificate is that of which node. */
+/** Tests how peer certificates are matched to nodes. */
 import { X509Certificate } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import type { CertificateOptions } from '../../src/certificates/authority.ts';
@@ -30,7 +30,7 @@ test('a certificate with an id is for that node, wherever it is', () => {
     objection(two, at(3, '10.0.0.3:7401')),
     'node 3 showed the certificate of db for kvorum://main/2; it should be for kvorum://main/3',
   );
-  // An id that this node does not know yet is still that of the certificate.
+  // The claimed id must match the certificate even if this node does not know the id yet.
   assert.match(objection(two, at(9)) ?? '', /should be for kvorum:\/\/main\/9$/);
   assert.is(objection(two, at(FIRST_PROBE_ID + 5)), undefined);
 });
@@ -56,7 +56,7 @@ test('a certificate without an id is for the hosts at which the node is on recor
     );
     assert.is(objection(names, at(9)), undefined, 'a node that is not known yet');
   }
-  // The common name is for people.
+  // The common name does not count as a host name.
   assert.ok(objection(issue({ commonName: 'db3.example' }), at(2, 'db3.example:1')));
 });
 

@@ -1,4 +1,4 @@
-/** The TCP transport: the suite that all transports run, dead connections, and a clean end. */
+/** Runs the transport conformance suite over TCP, and tests dead connection detection and clean shutdown. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -53,7 +53,7 @@ scenario('an idle connection is kept alive by pings', async (lab) => {
   const b = await lab.node(2, quick);
   a.transport.setPeer(2, b.address);
   await until(() => a.connected.has(2), 'connected');
-  // Wait until five times the dead line has passed.
+  // Wait for five times the dead connection timeout.
   await sleep(300);
   assert.is(a.lost.length, 0);
   assert.equal(
@@ -75,7 +75,7 @@ scenario('a process that was paused does not blame its peers for the silence', a
   skippedMs = 60_000;
   await a.sendSurely(2, [Buffer.from('still there')]);
   await until(() => b.inbox.length === 1, 'heard');
-  // Wait until some keep-alives have passed.
+  // Wait for several keep-alive intervals.
   await sleep(100);
   assert.is(a.lost.length, 0);
 });
@@ -85,7 +85,8 @@ scenario('a peer that is not where the record has it is found where a list has i
   const b = await lab.node(2);
   const other = await lab.node(3);
   for (const recorded of [silent.address, other.address]) {
-    // A refusal by another node is no reason to wait long before the listed address is tried.
+    // If the wrong node answers and rejects the connection, the dialer must try the listed address without a
+    // long backoff.
     const a = await lab.node(1, { listed: new Map([[2, b.address]]), refusedRetryMs: 60_000 });
     a.transport.setPeer(2, recorded);
     await until(() => a.connected.has(2), 'connected');

@@ -1,4 +1,7 @@
-/** The conformance suite's network over TCP: each node behind a proxy, which can stop reading, and whose address outlives a restart. */
+/**
+ * The TCP harness for the conformance suite. Each node is behind a proxy that can stall and that keeps its
+ * address when the node restarts.
+ */
 import type { StreamTransport } from '../../transports/stream_transport.ts';
 import type { SocketLayer } from '../../transports/tcp.ts';
 import { testPorts } from '../virtual_time.ts';
@@ -6,7 +9,7 @@ import type { HarnessOptions, TransportHarness } from './conformance.ts';
 import { QUICK, tcpTransport } from './tcp_lab.ts';
 import { TcpProxy } from './tcp_proxy.ts';
 
-/** @param sockets for each transport; plain TCP without */
+/** @param sockets creates each transport's socket layer. The default is plain TCP. */
 export async function tcpHarness(
   options: HarnessOptions,
   sockets?: () => SocketLayer,
@@ -21,7 +24,6 @@ export async function tcpHarness(
       created.push(transport);
       return transport;
     },
-    // Everybody is reached through a proxy: it can stop reading, and its address outlives a restart.
     async addressOf(id, started) {
       const known = proxies.get(id);
       if (known !== undefined) {

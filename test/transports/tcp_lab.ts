@@ -1,4 +1,4 @@
-/** Nodes, proxies and badly behaved strangers for the tests of the TCP transport. */
+/** Fixtures for the TCP transport tests: nodes, proxies and misbehaving raw clients. */
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
@@ -20,7 +20,7 @@ export const QUICK = {
 
 export type TcpOptions = Omit<StreamTransportOptions, 'ways'> & TcpConnectorOptions;
 
-/** A transport whose only way is TCP. */
+/** Creates a transport with only a TCP connector. */
 export function tcpTransport({ listen, advertise, sockets, ...options }: TcpOptions): StreamTransport {
   return new StreamTransport({ ...options, ways: [new TcpConnector({ listen, advertise, sockets })] });
 }
@@ -28,7 +28,7 @@ export function tcpTransport({ listen, advertise, sockets, ...options }: TcpOpti
 type AddTest = (name: string, run: () => Promise<void>) => void;
 export type Scenario = (name: string, run: (lab: Lab) => Promise<void>) => void;
 
-/** Gives a function that adds tests with a lab of their own, closed at their end. */
+/** Returns a function that registers tests. Each test gets its own `Lab`, which is closed afterwards. */
 export function scenariosOf(test: AddTest): Scenario {
   return (name, run) =>
     test(name, async () => {
@@ -78,7 +78,7 @@ export class Lab {
     return { proxy, address };
   }
 
-  /** A bare client that keeps what it hears. */
+  /** Connects a raw TCP client that records the frames it receives. */
   stranger(address: string): Stranger {
     const socket = connect(parseAddress(address));
     const stranger = new Stranger(socket);
@@ -89,7 +89,7 @@ export class Lab {
     return stranger;
   }
 
-  /** A bare server. */
+  /** Starts a raw TCP server on a free local port. */
   async server(accept: (socket: Socket) => void): Promise<{ server: Server; address: string }> {
     const sockets = new Set<Socket>();
     const server = createServer((socket) => {
@@ -133,7 +133,10 @@ export function framed(payload: Uint8Array): Buffer {
   return Buffer.concat([header, payload]);
 }
 
-/** That node 1 reaches `node` and is heard: whatever a stranger did, it harmed nobody else. */
+/**
+ * Asserts that a new peer can still deliver a frame to `node`, which shows that a misbehaving client did not
+ * affect others.
+ */
 export async function stillServes(lab: Lab, node: TestNode): Promise<void> {
   const peer = await lab.node(90);
   peer.transport.setPeer(node.id, node.address);

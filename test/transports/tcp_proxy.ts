@@ -1,12 +1,12 @@
-/** A TCP proxy that can go silent: connections stay open in both directions, and nothing passes any more. */
+/** A TCP proxy that can stop forwarding in both directions while its connections stay open. */
 import { connect, createServer, type Server, type Socket } from 'node:net';
 
 export class TcpProxy {
-  /** Where connections go; may change. */
+  /** The upstream address for new connections. Tests may change it. */
   target: string;
   frozen = false;
   accepted = 0;
-  /** Both ways. */
+  /** Bytes forwarded in both directions. */
   bytesPassed = 0;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
@@ -23,7 +23,7 @@ export class TcpProxy {
     return `127.0.0.1:${address.port}`;
   }
 
-  /** From now on nothing passes, and nobody is told. */
+  /** Stops forwarding without notifying either end. */
   freeze(): void {
     this.frozen = true;
     for (const socket of this.#sockets) socket.pause();
@@ -34,7 +34,7 @@ export class TcpProxy {
     for (const socket of this.#sockets) socket.resume();
   }
 
-  /** Breaks every connection. */
+  /** Destroys all open connections. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy();
   }

@@ -1,4 +1,7 @@
-/** A node that was removed from its cluster while it was away learns of it from the first peer that it dials. */
+/**
+ * Tests that a node removed from the cluster while offline learns of its removal from the first peer that it
+ * dials.
+ */
 
 import * as assert from 'uvu/assert';
 import { realPorts } from '../../src/real_ports.ts';

@@ -1,4 +1,7 @@
-/** What strangers, impostors and broken peers can do to a node over TCP: lose their own connection, and nothing else. */
+/**
+ * Tests that unknown clients, impostors and broken peers only lose their own TCP connection and cannot harm
+ * the node.
+ */
 import { connect } from 'node:net';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

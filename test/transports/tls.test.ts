@@ -1,4 +1,4 @@
-/** The suite that all transports run, over TLS. */
+/** Runs the transport conformance suite over TLS. */
 import { testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
 import { transportConformance } from './conformance.ts';

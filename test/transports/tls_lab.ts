@@ -1,4 +1,4 @@
-/** TLS between the nodes of transport tests. */
+/** Peer TLS fixtures for the transport tests. */
 import { type Logger, silentLogger } from '../../src/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { TlsCredentials } from '../../src/tls/tls_credentials.ts';
@@ -7,7 +7,7 @@ import { TlsSockets } from '../../transports/tls_sockets.ts';
 import type { CertificateFiles } from '../certificates.ts';
 
 export interface TlsNodeOptions extends Partial<PeerCertificateRules> {
-  /** Path of the trusted authorities. */
+  /** The path of the trusted CA file. */
   readonly ca: string;
   readonly crl?: string;
   readonly allowsPlain?: boolean;
@@ -36,7 +36,7 @@ export function tlsSockets(files: CertificateFiles, options: TlsNodeOptions): Tl
   });
 }
 
-/** For `test.after`. */
+/** Closes all credentials that the tests opened. Call it from `test.after`. */
 export function closeCredentials(): void {
   for (const credentials of opened) credentials.close();
 }

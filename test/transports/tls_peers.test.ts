@@ -1,4 +1,7 @@
-/** Nodes over TLS: who is refused and what both ends are told, and how connections move to TLS and to new certificates. */
+/**
+ * Tests peer TLS: which nodes are rejected, the errors that both ends report, upgrades from plaintext and
+ * certificate rotation.
+ */
 import { copyFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
@@ -45,7 +48,7 @@ const scenario = scenariosOf(test);
 const tls = (lab: Lab, id: number, files: CertificateFiles, options: Partial<TlsNodeOptions> = {}) =>
   lab.node(id, { sockets: tlsSockets(files, { ca, ...options }), preferredEndpointRetryMs: 30 });
 
-/** What the dialing and the accepting end have to say of a refusal. */
+/** Returns the latest rejection reasons reported by the dialer and by the acceptor. */
 function refusals(lab: Lab): { dialer: string; acceptor: string } {
   let [dialer, acceptor] = ['', ''];
   for (const event of lab.events) {
@@ -122,7 +125,8 @@ scenario('a peer without TLS is reached without it, and over TLS once it has som
       .flatMap((event) => (event.type === 'connected' && event.peer === 2 ? [event.address] : []))
       .at(-1);
   assert.is(connectedAt(), `plain://${address}`);
-  // The connection that stands stays; new ones meet a node with TLS, as after a restart that the dialer missed.
+  // The existing connection stays open while new ones reach a TLS node, as after a restart that the dialer
+  // did not notice.
   const next = await tls(lab, 2, two, { allowsPlain: true });
   proxy.target = next.address;
   await until(() => connectedAt() === address, 'it is reached over TLS');
@@ -136,7 +140,7 @@ scenario('a refused certificate is no reason to connect without TLS', async (lab
   assert.not(lab.events.some((event) => event.type === 'connected'));
 });
 
-/** A node whose files are replaced while it runs. */
+/** Sets up TLS files that a test can replace while the node runs. */
 function replaceable(name: string, files: CertificateFiles) {
   const path = (kind: string): string => join(certificates.directory, `live-${name}-${kind}.pem`);
   const [certificate, key, trusted, crl] = ['certificate', 'key', 'ca', 'crl'].map(path) as [
@@ -204,7 +208,8 @@ scenario('many small frames of one turn leave in few TLS records', async (lab) =
   const before = proxy.bytesPassed;
   for (let i = 0; i < 1000; i++) a.transport.send(2, [new Uint8Array(5)]);
   await until(() => b.inbox.length === 1001, 'all have arrived');
-  // 5 bytes, their kind and their length; a record of its own for each would add 22.
+  // Each frame takes 10 bytes: a 5-byte payload, its kind and its length. One TLS record per frame would add
+  // 22 bytes each.
   const overhead = proxy.bytesPassed - before - 1000 * 10;
   assert.ok(overhead < 1000, `${overhead} bytes more`);
 });

@@ -1,4 +1,7 @@
-/** Peers that have several addresses: the best one that works is used, and a change of them takes place while frames pass. */
+/**
+ * Tests peers with several addresses. The transport uses the most preferred address that works, and switches
+ * while frames are in flight.
+ */
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
@@ -8,7 +11,7 @@ import { type Lab, scenariosOf } from './tcp_lab.ts';
 const scenario = scenariosOf(test);
 const QUICKLY = { preferredEndpointRetryMs: 50 };
 
-/** A peer behind two proxies, and a node that knows them as `best` and `second`. */
+/** Starts nodes `a` and `b`, with `b` reachable through two proxies, `best` and `second`. */
 async function peerAtTwoPlaces(lab: Lab) {
   const a = await lab.node(1, QUICKLY);
   const b = await lab.node(2);
@@ -46,7 +49,7 @@ scenario('frames pass in order and once while the address changes again and agai
       return there.proxy.accepted > accepted && a.connected.has(2);
     }, 'it is reached at the new place');
   }
-  // Those that were on their way during a move may be lost.
+  // Frames in flight during an address switch may be lost.
   const before = sent;
   const numbers = (): number[] => b.inbox.map(({ payload }) => Number(Buffer.from(payload).toString()));
   await until(() => {

@@ -1,4 +1,4 @@
-/** Users and rights in the client protocol: round trips, and spoilt bytes. */
+/** Tests the encoding of users and permissions in the client protocol: round trips and corrupt input. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

@@ -1,4 +1,7 @@
-/** The client protocol's bytes: the documented example, round trips of everything, and that damaged bytes are refused and never more than that. */
+/**
+ * Tests the client protocol encoding: the documented example, round trips of every message, and that corrupt
+ * input causes at most a PROTOCOL error.
+ */
 import { readFileSync } from 'node:fs';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
@@ -243,7 +246,7 @@ const cases = [
   define({ name: 'members', values: members, write: writeMembers, read: readMembers }),
 ];
 
-/** Views become plain arrays of bytes, so that a Buffer equals a Uint8Array. */
+/** Recursively converts byte views to plain arrays, so that a Buffer equals a Uint8Array. */
 function plain(value: unknown): unknown {
   if (value instanceof Uint8Array) return [...value];
   if (Array.isArray(value)) return value.map(plain);
@@ -354,7 +357,7 @@ test('a stream of frames is cut the same however its bytes arrive', () => {
           const step = steps[turn % steps.length]!;
           reader.push(all.slice(at, at + step));
           at += step;
-          // Every third chunk is not looked at yet: frames pile up and nothing is lost.
+          // Skip reading after every third chunk, to check that frames accumulate without loss.
           if (turn % 3 === 2 && at < all.length) continue;
           while (reader.next()) {
             const payload = reader.payload(new ByteReader(new Uint8Array(0))).rest();

@@ -1,5 +1,6 @@
 /**
- * Random commands, results and records for the tests of their codecs, and the mutations that such bytes are put through.
+ * Generators of commands, results and records for the codec tests, and of mutations that corrupt their
+ * encodings.
  */
 import * as fc from 'fast-check';
 import { compareAlarms } from '../../src/kv/alarms.ts';
@@ -102,7 +103,7 @@ const compare: fc.Arbitrary<Compare> = fc
     lease: one.target === 'lease' ? one.lease : 0n,
     number: one.target === 'value' || one.target === 'lease' ? 0 : one.number,
   }));
-/** Lists of operations, with transactions in them that nest a few levels deep. */
+/** Generates operation lists with transactions nested a few levels deep. */
 const { operations } = fc.letrec<{ operations: Operation[]; txn: TxnOp }>((tie) => ({
   operations: fc.array(
     fc.oneof({ depthSize: 'small', withCrossShrink: true }, putOp, deleteOp, touchOp, rangeOp, tie('txn')),
@@ -139,7 +140,7 @@ export const authChange: fc.Arbitrary<AuthChange> = fc.oneof(
 const order = (a: Uint8Array, b: Uint8Array): number => Buffer.compare(a, b);
 const byText = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0);
 const names = fc.uniqueArray(name, { maxLength: 4 }).map((some) => some.sort(byText));
-/** What a store may hold of users and rights. */
+/** Generates valid states of users, roles and permissions. */
 export const authState: fc.Arbitrary<AuthState> = fc
   .record({
     enabled: fc.boolean(),
@@ -161,7 +162,10 @@ export const authState: fc.Arbitrary<AuthState> = fc
     sessions: sessions.map((user, at) => ({ session: 5 * at + 1, user })),
   }));
 
-/** In order, no two of the same keys. No end comes before an empty one, which no store holds. */
+/**
+ * Sorts grants and removes duplicate key ranges. A missing `end` sorts first. Drops grants with an empty
+ * `end`, which a store never holds.
+ */
 function distinct(grants: readonly Grant[]): Grant[] {
   const none = new Uint8Array(0);
   const sorted = grants
@@ -182,7 +186,7 @@ const alarm: fc.Arbitrary<Alarm> = fc.record({
   member: safeInteger,
   byNode: fc.boolean(),
 });
-/** In their order. */
+/** Generates sorted lists of distinct alarms. */
 export const alarms: fc.Arbitrary<Alarm[]> = fc
   .uniqueArray(alarm, { maxLength: 5, selector: ({ type, member }) => `${type} ${member}` })
   .map((some) => some.sort(compareAlarms));
@@ -206,7 +210,7 @@ const difference = fc.oneof(
   fc.integer({ min: -300, max: 300 }),
   fc.integer({ min: -(2 ** 50), max: 2 ** 50 }),
 );
-/** In their order; those that are being counted began at `revision`. */
+/** Generates quota states sorted by prefix. Any usage count still in progress started at `revision`. */
 export function quotaStates(revision: number): fc.Arbitrary<QuotaState[]> {
   return fc
     .uniqueArray(
@@ -330,7 +334,7 @@ export const result: fc.Arbitrary<CommandResult> = fc.oneof(
   fc.record({ type: fc.constant('alarms' as const), revision: safeInteger, alarms }),
 );
 
-/** How valid bytes are spoilt: cut off, lengthened, or with some bytes changed. */
+/** Describes how to corrupt a valid encoding by truncating, appending or changing bytes. */
 export interface Mutation {
   readonly cut: number;
   readonly append: Uint8Array;
@@ -354,7 +358,7 @@ export function spoil(bytes: Uint8Array, { cut, append, changes }: Mutation): Ui
   return spoilt;
 }
 
-/** A plain array, so that a view and a copy of the same bytes count as equal. */
+/** Recursively converts typed arrays to plain arrays, so that a view equals a copy of the same bytes. */
 export function plain<T>(value: T): unknown {
   if (ArrayBuffer.isView(value)) return [...(value as unknown as Iterable<unknown>)];
   if (Array.isArray(value)) return value.map(plain);

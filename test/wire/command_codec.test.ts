@@ -1,4 +1,7 @@
-/** Commands and their bytes: round trips, one encoding each, spoilt bytes, what clients may send. */
+/**
+ * Tests the command codec: round trips, canonical encoding, corrupt input and which commands clients may
+ * send.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

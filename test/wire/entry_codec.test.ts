@@ -1,4 +1,4 @@
-/** Entries of the log: commands in, the same commands out. */
+/** Tests that commands round-trip through log entries. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

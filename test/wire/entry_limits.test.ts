@@ -1,4 +1,6 @@
-/** The limits that entries of the log name: what they hold for, and what nodes of earlier builds make of them. */
+/**
+ * Tests the limits recorded in log entries: which commands they apply to, and how older builds handle them.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Command, PlainCommand } from '../../src/kv/model/command.ts';
@@ -35,7 +37,7 @@ const limits: fc.Arbitrary<StateMachineLimits> = fc.record(
   { noNullPrototype: true },
 );
 
-/** Whatever asks for them is refused. */
+/** All limits are zero, so any command that is checked against them is rejected. */
 const NONE: StateMachineLimits = {
   maxCommandBytes: 0,
   maxDeleteRangeKeys: 0,

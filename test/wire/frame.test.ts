@@ -1,4 +1,7 @@
-/** Frames survive any cutting of the stream, cost no more than one copy, and never more memory than the limit. */
+/**
+ * Tests that frames decode however the stream is split, are copied at most once and stay within the memory
+ * limit.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import {
@@ -24,7 +27,7 @@ class FakeSocket implements WritableSocket {
   writableLength = 0;
   destroyed = false;
   drain: (() => void) | undefined;
-  /** While true, what is written stays in the socket's queue. */
+  /** While true, written data stays in the socket's queue. */
   stuck = false;
   write(chunk: Uint8Array): boolean {
     this.writes.push(chunk);

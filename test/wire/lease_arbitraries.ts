@@ -1,4 +1,4 @@
-/** Random commands about leases and random states of the lease table. */
+/** Generators of lease commands and lease table states. */
 import * as fc from 'fast-check';
 import type { LeaseCommand, WriteId } from '../../src/kv/model/command.ts';
 import { type LeasesState, leaseRowsOf } from '../../src/kv/model/lease_state.ts';

@@ -1,4 +1,4 @@
-/** Log entries on their way to a continuous backup. */
+/** Tests the encoding of the log pages sent to a continuous backup. */
 import * as assert from 'uvu/assert';
 import type { Entry } from '../../src/raft/types.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';

@@ -1,4 +1,4 @@
-/** Introductions between nodes: there and back, and bytes that are none. */
+/** Tests the encoding of peer introduction frames: round trips and invalid input. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';

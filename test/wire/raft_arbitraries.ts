@@ -1,11 +1,17 @@
-/** Arbitrary Raft messages that carry numbers and flags only: all but appends and chunks of snapshots. */
+/**
+ * Generators of the Raft messages that carry only numbers and flags, which is all except appends and snapshot
+ * chunks.
+ */
 import type * as fc from 'fast-check';
 import { boolean, constant, record } from 'fast-check';
 import type { Message } from '../../src/raft/types.ts';
 
 type Numbers = fc.Arbitrary<number>;
 
-/** @param base what every message has. @param number indexes, terms and contexts. */
+/**
+ * @param base generates the fields common to all messages.
+ * @param number generates indexes, terms and contexts.
+ */
 export function plainMessages(
   base: { readonly from: Numbers; readonly to: Numbers; readonly term: Numbers },
   number: Numbers,

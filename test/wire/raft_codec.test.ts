@@ -1,4 +1,7 @@
-/** Raft messages survive the wire unchanged, entry data is never copied, and no bytes make the decoder do anything but refuse. */
+/**
+ * Tests the Raft message codec: messages round-trip, entry data is never copied, and invalid input is
+ * rejected cleanly.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
@@ -66,7 +69,10 @@ const chunk: fc.Arbitrary<Message> = fc
   }));
 const message: fc.Arbitrary<Message> = fc.oneof(append, append, chunk, ...plainMessages(base, number));
 
-/** Messages hold views of other kinds of byte arrays after decoding: compare them as plain values. */
+/**
+ * Recursively converts byte arrays to hex for comparison, because decoding may return a different array
+ * class.
+ */
 function plain(value: unknown): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex');
   if (Array.isArray(value)) return value.map(plain);
@@ -157,9 +163,9 @@ test('another version, an unknown type, an unknown kind and impossible counts ar
   assert.is(refusal(Buffer.from([2, 7, 1, 1, 1, 1, 1]))?.code, 'UNSUPPORTED_VERSION');
   assert.match(refusal(Buffer.from([1, 14, 1, 1, 1]))?.message ?? '', 'type 14');
   assert.is(refusal(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 1, 3, 3, 0]))?.code, 'PROTOCOL');
-  // An entry of a later term than the leader's own.
+  // The entry's term is higher than the leader's.
   assert.is(refusal(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 1, 4, 0, 0]))?.code, 'PROTOCOL');
-  // More entries than bytes are left: refused before an array is made.
+  // The entry count exceeds the remaining bytes. The decoder must reject it before allocating an array.
   assert.is(refusal(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f]))?.code, 'PROTOCOL');
   const lastIndexes = Buffer.concat(
     encodeMessage({ ...request, prevIndex: Number.MAX_SAFE_INTEGER, entries: [] }),

@@ -1,4 +1,4 @@
-/** Results, records and events: round trips and spoilt bytes. */
+/** Tests the codecs for results, records and events: round trips and corrupt input. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -47,7 +47,7 @@ function check<T>({ name, values, encode, decode }: Form<T>): void {
         try {
           const decoded = decode(reader);
           encode(decoded, writer);
-          // An unknown error code reads as INTERNAL: the one thing that may change.
+          // An unknown error code decodes as INTERNAL. Only then may re-encoding change the bytes.
           if (!JSON.stringify(plain(decoded), bigints).includes('INTERNAL')) {
             assert.equal([...writer.view()], [...spoilt.subarray(0, reader.offset)]);
           }

@@ -1,4 +1,7 @@
-/** Buffers are reused without changing bytes that a socket still holds; fast paths equal the plain ones. */
+/**
+ * Tests that buffer reuse never overwrites bytes that a socket still holds, and that the fast paths match the
+ * general ones.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { SocketWriter } from '../../src/wire/bytes/socket_writer.ts';

@@ -1,4 +1,6 @@
-/** The state machine's own state on disk: round trips, strictness, spoilt bytes. */
+/**
+ * Tests the on-disk encoding of the state machine's state: round trips, strict validation and corrupt input.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
@@ -63,7 +65,7 @@ const EMPTY: KvState = {
   sessions: [],
   leases: undefined,
 };
-/** Steps back from the newest. */
+/** Builds time rows by subtracting each of `steps` in turn, starting from the newest row. */
 function timeRows(steps: readonly (readonly [number, number])[], revision: number, timeMs: number): TimeRows {
   const rows = [{ ms: timeMs, revision }];
   for (const [ms, revisions] of steps) {
@@ -104,7 +106,7 @@ test('spoilt states give a KvError or a state with these bytes', () => {
       const spoilt = spoil(encodeState(one), how);
       try {
         const decoded = decodeState(spoilt);
-        // An unknown error code reads as INTERNAL: the one thing that may change.
+        // An unknown error code decodes as INTERNAL. Only then may re-encoding change the bytes.
         const kept = decoded.sessions.flatMap(({ results }) => results.map((held) => held.result));
         if (kept.every((held) => held.type !== 'failed' || held.code !== 'INTERNAL')) {
           assert.equal([...encodeState(decoded)], [...spoilt]);

@@ -1,4 +1,7 @@
-/** The reader and the writer under all codecs: round trips, bounds, one encoding per number. */
+/**
+ * Tests `ByteReader` and `ByteWriter`, which all codecs use: round trips, bounds checks and canonical number
+ * encoding.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { ByteReader, ByteWriter, putVarint, varintBytes } from '../../src/wire/bytes/varint.ts';

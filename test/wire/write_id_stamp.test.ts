@@ -1,4 +1,6 @@
-/** Adding an id to an encoded command gives the same bytes as encoding it with that id. */
+/**
+ * Tests that adding an id to an encoded command produces the same bytes as encoding the command with that id.
+ */
 import * as assert from 'uvu/assert';
 import type { Command, WriteId } from '../../src/kv/model/command.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
@@ -6,7 +8,7 @@ import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { hasEmptyWriteId, withWriteId } from '../../src/wire/commands/write_id_stamp.ts';
 import { test } from '../suite.ts';
 
-/** The type makes the compiler ask for every new command that has an id. */
+/** The return type makes the compiler require an entry for every command type that has an id. */
 const commands = (id: WriteId): Record<Extract<Command, { id: WriteId }>['type'], Command> => ({
   write: { type: 'write', id, operation: { type: 'touch', key: Uint8Array.of(1, 2), ttlMs: 300 } },
   txn: { type: 'txn', id, compares: [], success: [], failure: [] },

@@ -1,4 +1,4 @@
-/** `kvorum bench`: puts and gets against a running cluster, to see what this installation can do. */
+/** `kvorum bench`: measures put and get throughput and latency on a running cluster. */
 import { randomBytes } from 'node:crypto';
 import type { Command } from 'commander';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';

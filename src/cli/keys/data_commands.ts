@@ -75,7 +75,7 @@ export function addDataCommands(program: Command): void {
           else note(`no key ${JSON.stringify(key)}`);
         } else if (globals().json) printJson(entryJson(entry));
         else if (process.stdout.isTTY) print(displayBytes(entry.value));
-        // As it is, for pipes and files.
+        // Write the raw bytes when stdout is a pipe or file.
         else process.stdout.write(entry.value);
       }),
     );
@@ -141,7 +141,11 @@ async function deleteOne(store: Store, key: string | undefined, { json }: Global
   else print(deleted ? `deleted, revision ${revision}` : 'no such key');
 }
 
-/** An empty variable of a script must not empty the store. @throws KvError INVALID_ARGUMENT */
+/**
+ * Returns the prefix to delete. An empty prefix requires --all, so that an unset shell variable cannot wipe
+ * the store.
+ * @throws KvError INVALID_ARGUMENT
+ */
 function prefixOf(key = '', { all, prefix }: DeleteFlags): string {
   if (all === true && (key !== '' || prefix === true))
     throw new KvError('INVALID_ARGUMENT', '--all stands alone: it deletes every key there is');

@@ -1,4 +1,7 @@
-/** Deleting all keys of a prefix, however many: at one revision where the nodes take it, else in steps. */
+/**
+ * Deletes all keys with a prefix. The delete is atomic if the server accepts its size, and otherwise runs in
+ * batches.
+ */
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 
@@ -7,7 +10,7 @@ const FIRST_STEP = 10_000;
 type Prefix = string | Uint8Array;
 interface Deleted {
   readonly deleted: number;
-  /** Of the last step. */
+  /** The revision of the last batch. */
   readonly revision: number;
 }
 

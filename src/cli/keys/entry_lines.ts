@@ -1,9 +1,9 @@
-/** Keys, values and changes as lines and as JSON. */
+/** Formats entries and watch events as text lines or JSON. */
 import type { KeyEntry, WatchEvent } from '../../client/types/store_types.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { displayBytes, displayKey, print, printJson } from '../terminal/output.ts';
 
-/** Of an entry without a value the key alone. */
+/** Formats an entry as a tab-separated key and value, or only the key if it has no value. */
 export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>): string {
   return value === undefined ? displayKey(key) : `${displayKey(key)}\t${displayBytes(value)}`;
 }

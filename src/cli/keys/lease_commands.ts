@@ -1,6 +1,5 @@
 /**
- * `kvorum lease`: granting, revoking, keeping alive, looking. Leases are written in hexadecimal, as `etcdctl`
- * does.
+ * `kvorum lease`: grants, revokes, renews and inspects leases. Lease IDs are hexadecimal, as in `etcdctl`.
  */
 
 import type { Command } from 'commander';
@@ -113,7 +112,10 @@ export function addLeaseCommands(program: Command): void {
     );
 }
 
-/** @throws KvError INVALID_ARGUMENT */
+/**
+ * Parses a hexadecimal lease ID.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function leaseOf(text: string): bigint {
   const lease = leaseFromText(text);
   if (lease !== undefined) return lease;
@@ -124,8 +126,8 @@ export function leaseOf(text: string): bigint {
 }
 
 /**
- * Resolves with the first signal to this process; `say` is called when one may come. @throws what `lost`
- * aborts with
+ * Waits for a termination signal. Calls the callback once the signal handlers are installed.
+ * @throws The abort reason of `lost`, if it aborts first.
  */
 export async function untilSignalOr(lost: AbortSignal, say: () => void): Promise<void> {
   const stopped = new AbortController();

@@ -1,9 +1,10 @@
 /**
  * `kvorum lock` and `kvorum elect`.
  *
- * Invariants: the command of a lock runs only while the lock is held, as far as this process runs; the lock
- * is released once the command has ended, whatever ended it; the exit status is the command's, 128 + N where
- * signal N ended it, and 1 where the lock was lost.
+ * Invariants:
+ * - As long as this process is running, the child command runs only while the lock is held.
+ * - The lock is released when the command exits for any reason.
+ * - The exit status is that of the command, 128 + N if signal N killed it, or 1 if the lock was lost.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -18,7 +19,7 @@ import { displayBytes, note, print, printJson } from '../terminal/output.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { untilSignalOr } from './lease_commands.ts';
 
-/** For the command to end by itself after the lock was lost. */
+/** Grace period between SIGTERM and SIGKILL after the lock is lost. */
 const KILL_AFTER_MS = 10_000;
 
 interface ContendFlags {
@@ -97,8 +98,8 @@ function contendOf({ ttl, wait }: ContendFlags): ContendOptions {
 }
 
 /**
- * What the command has done stands, even where nobody can be told that the lock is free: others wait for the
- * end of the lease then.
+ * Calls `release` and only warns on a `KvError`, because the command's result is still valid. Other clients
+ * then wait for the lease to expire.
  */
 async function givenUp(release: () => Promise<void>): Promise<void> {
   try {
@@ -109,7 +110,10 @@ async function givenUp(release: () => Promise<void>): Promise<void> {
   }
 }
 
-/** undefined: a signal came first, and stands in the exit status. */
+/**
+ * Calls `run` and aborts it on a termination signal. In that case, sets the exit status for the signal and
+ * returns undefined.
+ */
 async function whileUnsignalled<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
   const stop = new AbortController();
   const off = onSignals((signal) => {
@@ -126,7 +130,10 @@ async function whileUnsignalled<T>(run: (signal: AbortSignal) => Promise<T>): Pr
   }
 }
 
-/** @throws KvError when it is lost */
+/**
+ * Holds the lock until a termination signal arrives.
+ * @throws KvError if the lock is lost.
+ */
 async function hold(lock: Lock, json: boolean): Promise<void> {
   const key = displayBytes(lock.key);
   await untilSignalOr(lock.signal, () => {
@@ -135,7 +142,10 @@ async function hold(lock: Lock, json: boolean): Promise<void> {
   });
 }
 
-/** @throws KvError when the lock is lost, or the command cannot be run */
+/**
+ * Runs a command while holding the lock and returns its exit status.
+ * @throws KvError if the lock is lost or the command cannot start.
+ */
 async function runUnder(lock: Lock, [command = '', ...args]: readonly string[]): Promise<number> {
   const child = spawn(command, args, {
     stdio: 'inherit',
@@ -146,7 +156,7 @@ async function runUnder(lock: Lock, [command = '', ...args]: readonly string[]):
       KVORUM_LOCK_LEASE: leaseText(lock.lease),
     },
   });
-  // What a terminal sends goes to its whole group: the command has heard it, too.
+  // A terminal sends SIGINT to the whole process group, so the child has already received it.
   const passOn = (signal: TerminationSignal): void => {
     if (signal !== 'SIGINT' || process.stdin.isTTY !== true) child.kill(signal);
   };

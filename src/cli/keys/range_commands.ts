@@ -1,8 +1,8 @@
 /**
- * `kvorum scan` and `kvorum count`: many keys at once.
+ * `kvorum scan`, `ls` and `count`: commands that read key ranges.
  *
- * Keys in their own order are printed page by page, however many there are; those that are sorted or filtered
- * come in one answer, which the nodes bound.
+ * Scans in key order are paginated and have no size limit. Results with another sort order or a filter arrive
+ * in one response, whose size the server limits.
  */
 import type { Command } from 'commander';
 import type { Key, KeyEntry, RangeOptions, RangeView, Store } from '../../client/types/store_types.ts';
@@ -28,7 +28,7 @@ interface ScanFlags extends SpanFlags {
   maxCreateRevision?: string;
 }
 
-/** What the sort can be by, in the words of --sort-by. */
+/** Maps --sort-by values to sort targets. */
 const SORT_TARGETS: Readonly<Record<string, NonNullable<RangeView['sortTarget']>>> = {
   key: 'key',
   value: 'value',
@@ -122,7 +122,7 @@ async function* entriesOf(
   const sortOrder = reverse ? 'descend' : 'ascend';
   const { entries, more } = await store.range({ ...span, ...view, sortOrder, limit, keysOnly });
   yield* entries;
-  // More than one answer holds: the limit that was asked for says nothing of it.
+  // Warn if the response size limit, not --limit, truncated the result.
   if (more && entries.length !== limit) note('there are more: an answer holds no more than these');
 }
 

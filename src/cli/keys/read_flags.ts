@@ -1,4 +1,4 @@
-/** Options that every command that reads has: how fresh the answer must be, and which past it shows. */
+/** Flags shared by all read commands: the consistency level, and the revision or time to read at. */
 import type { Command } from 'commander';
 import type { ReadCallOptions } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
@@ -37,7 +37,8 @@ export function readOptions(flags: ReadFlags): ReadCallOptions {
 }
 
 /**
- * Milliseconds, or a date with a time; without a zone it is this machine's. @throws KvError INVALID_ARGUMENT
+ * Parses Unix milliseconds or a date and time. A time without a zone is local time.
+ * @throws KvError INVALID_ARGUMENT
  */
 function timeOf(text: string): number {
   const timeMs = /^\d+$/.test(text) ? Number(text) : Date.parse(text);

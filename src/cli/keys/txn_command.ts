@@ -1,4 +1,4 @@
-/** `kvorum txn`: a transaction from words (txn_words.ts). */
+/** `kvorum txn`: runs a transaction given as command-line arguments. See txn_words.ts for the syntax. */
 import type { Command } from 'commander';
 import type { KeyEntry, TxnOperationResult } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
@@ -57,7 +57,7 @@ Examples:
     });
 }
 
-/** What a result says beside that it was done. */
+/** Formats the result of one operation. A put without a previous value produces no lines. */
 export function resultLines(result: TxnOperationResult): string[] {
   switch (result.type) {
     case 'put':

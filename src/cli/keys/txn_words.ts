@@ -1,21 +1,22 @@
 /**
- * The words of `kvorum txn`: conditions and operations from text.
+ * Parses the conditions and operations of `kvorum txn`.
  *
- *     condition := 'value' KEYS RELATION VALUE | ('version' | 'create' | 'mod' | 'lease') KEYS RELATION
- *         NUMBER | ('exists' | 'missing') KEYS
+ *     condition := 'value' KEYS RELATION VALUE
+ *                | ('version' | 'create' | 'mod' | 'lease') KEYS RELATION NUMBER
+ *                | ('exists' | 'missing') KEYS
  *     KEYS      := KEY | 'prefix' PREFIX | 'range' KEY END
  *     RELATION  := = | != | < | >
- *     operation := 'put' KEY VALUE change* | 'keep' KEY change* | 'del' KEY ['prev'] | 'del-prefix' PREFIX
- *         ['prev'] | 'del-range' KEY END ['prev']
- *                | 'get' KEY ['revision=N'] | 'get-prefix' PREFIX view* | 'get-range' KEY END view* | 'touch'
- *                    KEY MILLISECONDS
+ *     operation := 'put' KEY VALUE change* | 'keep' KEY change*
+ *                | 'del' KEY ['prev'] | 'del-prefix' PREFIX ['prev'] | 'del-range' KEY END ['prev']
+ *                | 'get' KEY ['revision=N'] | 'get-prefix' PREFIX view* | 'get-range' KEY END view*
+ *                | 'touch' KEY MILLISECONDS
  *                | 'txn' ('if' CONDITION)* ('then' OPERATION)* ('else' OPERATION)*
  *     change    := 'prev' | 'keep-lease' | 'ttl=MILLISECONDS'
- *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET' | ('limit' | 'revision' |
- *               'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
+ *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET'
+ *                | ('limit' | 'revision' | 'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
  *
- * A word with spaces stands in double or single quotes; a backslash takes the next character as it is. A
- * condition or operation within a `txn` is one such word.
+ * A word that contains spaces needs double or single quotes. A backslash escapes the next character. Each
+ * condition or operation of a nested `txn` is one quoted word.
  */
 
 import type {
@@ -70,7 +71,7 @@ export function parseCondition(text: string): TxnCompare {
   throw wrong();
 }
 
-/** How many words there are says which they are: any of them may be a key. */
+/** Parses KEYS. The word count selects the form, because `prefix` and `range` are also valid keys. */
 function keysOf(words: readonly string[]): Keys | undefined {
   const [first = '', key = '', end = ''] = words;
   if (words.length === 1) return { key: parseKeyArgument(first) };
@@ -80,7 +81,7 @@ function keysOf(words: readonly string[]): Keys | undefined {
   return undefined;
 }
 
-/** Decimal, or hexadecimal behind 0x. */
+/** Parses a lease ID in decimal, or in hexadecimal with a 0x prefix. */
 function leaseNumber(text: string): bigint {
   if (/^(\d{1,19}|0x[0-9a-f]{1,16})$/i.test(text)) return BigInt(text);
   throw new KvError(
@@ -213,7 +214,7 @@ function nested(words: readonly string[], wrong: () => KvError): TxnOperation {
   return { type: 'txn', compare, then, else: otherwise };
 }
 
-/** Words as a shell would split them, without its expansions. */
+/** Splits text into words like a shell, without expansions. */
 export function splitWords(text: string): string[] {
   const words: string[] = [];
   let word: string | undefined;

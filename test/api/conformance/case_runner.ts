@@ -1,7 +1,9 @@
 /**
- * Runs a case of the suite through a door, with keys, leases and revisions of its own, and writes down what the door says in one short form.
+ * Runs a conformance case through a door and formats the responses as short strings. Each run has its own
+ * keys, leases and revisions.
  *
- * Keys in cases are without the prefix that each run gives them; revisions are relative: 1 is that of the first write of the run; leases are small numbers.
+ * Cases omit the per-run key prefix and use small numbers as lease IDs. Revisions are relative: the first
+ * write of a run has revision 1.
  */
 
 import type { QuotaSettings } from '../../../src/client/types/maintenance_types.ts';
@@ -25,20 +27,20 @@ export type Request =
   | { readonly type: 'compact'; readonly revision: number }
   | { readonly type: 'setQuota'; readonly prefix: string; readonly settings: QuotaSettings }
   | { readonly type: 'removeQuota'; readonly prefix: string }
-  /** Once all are counted. */
+  /** Lists the quotas after the usage of each has been counted. */
   | { readonly type: 'quotas' }
   | { readonly type: 'grant'; readonly lease: bigint; readonly ttlMs: number }
   | { readonly type: 'revoke' | 'keepAlive' | 'lease'; readonly lease: bigint }
   | { readonly type: 'leases' }
   | ({ readonly type: 'watch' } & DoorWatch);
-/** What is asked, and what the answer reads as; a refusal is `! CODE`. */
+/** A request and its expected formatted response. An error is written as `! CODE`. */
 export type Step = readonly [Request, string];
 export interface Case {
   readonly name: string;
   readonly steps: readonly Step[];
 }
 
-/** What a run calls its own. */
+/** The key prefix, base revision and lease IDs that isolate a run. */
 interface Names {
   readonly prefix: string;
   readonly base: number;
@@ -49,12 +51,15 @@ export class CaseRunner {
   readonly #revision: () => number;
   #runs = 0;
 
-  /** `revision`: the store's, when nothing is under way. */
+  /** @param revision Returns the store's revision. Called while no request is in flight. */
   constructor(revision: () => number) {
     this.#revision = revision;
   }
 
-  /** What the door said to each step, or `other` where the door cannot ask; what was expected of it, in its own words for refusals. */
+  /**
+   * Returns the actual and expected response of each step. Steps that `door` does not support run through
+   * `other`. Expected error codes are mapped to the codes that `door` reports.
+   */
   async run(
     door: Door,
     other: Door,
@@ -143,7 +148,8 @@ async function sayQuotas({ quotas }: Door, request: QuotaRequest, names: Names):
     case 'quotas': {
       let all = await quotas.list();
       while (!all.every(({ counted }) => counted)) {
-        // The store in this process answers within the turn, and would never come to the counting.
+        // Yield to the event loop. The embedded store responds within the same turn, so polling would starve
+        // the count.
         await sleep(1);
         all = await quotas.list();
       }
@@ -153,7 +159,10 @@ async function sayQuotas({ quotas }: Door, request: QuotaRequest, names: Names):
   }
 }
 
-/** p/ 2 of 3 keys, 10 of 100 bytes; 0 for no limit. The run's prefix counts for nothing. */
+/**
+ * Formats a quota as `p/ 2 of 3 keys, 10 of 100 bytes`. A limit of 0 means unlimited. The byte count excludes
+ * the run's prefix.
+ */
 function quotaOut(
   {
     prefix,
@@ -195,7 +204,7 @@ function operationIn(operation: DoorOperation, names: Names): DoorOperation {
 }
 
 function keyIn(key: string, { prefix }: Names): string {
-  // The empty key is nobody's.
+  // The empty key gets no prefix.
   return key === '' ? '' : prefix + key;
 }
 
@@ -262,7 +271,10 @@ function entriesOut(entries: readonly SeenEntry[], names: Names): string {
   return entries.map((entry) => entryOut(entry, names)).join(', ');
 }
 
-/** a=1 c2m3v2: created at 2, changed at 3, written twice; with the lease behind it. */
+/**
+ * Formats an entry as `a=1 c2m3v2` (create revision 2, mod revision 3, version 2), followed by its lease, if
+ * any.
+ */
 function entryOut(entry: Omit<SeenEntry, 'lease'> & { readonly lease?: bigint }, names: Names): string {
   const { key, value, createRevision, modRevision, version, lease = 0n } = entry;
   const created = createRevision === 0 ? 0 : createRevision - names.base;

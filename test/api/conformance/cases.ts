@@ -1,4 +1,7 @@
-/** The cases of the suite: what is asked, and what every door must answer. See case_runner.ts for how answers read. */
+/**
+ * Conformance cases: requests and the responses that every door must return. See case_runner.ts for the
+ * response format.
+ */
 import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
 import type { Case, Step } from './case_runner.ts';
 import type { DoorCompare, DoorDelete, DoorOperation, DoorPut, DoorRange, DoorTxn } from './door.ts';
@@ -29,7 +32,7 @@ const txn = (
 ): DoorTxn => ({ type: 'txn', compare, then, else: otherwise });
 const ALL: KeySelection = { prefix: '' };
 
-/** Five keys at revisions 1 to 6; b twice. */
+/** Writes five keys at revisions 1 to 6. Key `b` is written twice. */
 const FIVE: readonly Step[] = [
   [put('b', '4'), 'put @1'],
   [put('d', '2'), 'put @2'],
@@ -261,7 +264,7 @@ const NESTED: DoorTxn = txn(
   [txn([], [put('c', 'deep')]), get('c')],
 );
 
-/** Ten deep. */
+/** A transaction nested ten levels deep. */
 let deep: DoorOperation = put('deep', '1');
 for (let depth = 0; depth < 10; depth++) deep = txn([], [deep]);
 

@@ -1,6 +1,6 @@
 /**
- * One table of cases through every door of one store: the embedded API, the client protocol, gRPC, the JSON gateway, REST, and calls over NATS. What is asked and what must be answered stands in
- * cases.ts; a new door is one implementation of `Door` more in the list below.
+ * Runs the cases of cases.ts through every door of one store: embedded API, client protocol, gRPC, JSON
+ * gateway, REST and NATS. To cover a new door, add a `Door` implementation to the list below.
  */
 // needs: nats-server
 
@@ -20,7 +20,7 @@ import { type OneServer, startOneServer } from './one_server.ts';
 import { RestDoorClient } from './rest_door.ts';
 import { StoreDoor } from './store_door.ts';
 
-/** Small, so that what is too large is quickly made. */
+/** Low limits make oversized requests cheap to build. */
 const LIMITS = {
   maxKeyBytes: 1_024,
   maxValueBytes: 65_536,
@@ -71,7 +71,7 @@ test('there are cases of every kind, each with a name of its own', () => {
 for (const one of CASES) {
   test(one.name, async () => {
     for (const door of doors) {
-      // Where a door has no word for something, another asks for it.
+      // Requests that a door does not support fall back to the first door.
       const { said, expected } = await runner.run(door, doors[0] as Door, one);
       assert.equal(said, expected, `through ${door.name}`);
     }

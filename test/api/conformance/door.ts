@@ -1,7 +1,9 @@
 /**
- * What a door of the store is to the conformance suite: requests and answers in one shape, whatever the door's own is. A new door is one implementation of `Door`.
+ * The adapter interface of the conformance suite. Each `Door` implementation maps one door to common request
+ * and response types.
  *
- * The shape is that of the public store, as far as all doors can say it. Keys and values are text.
+ * The types follow the public store API, limited to the features that all doors support. Keys and values are
+ * strings.
  */
 
 import type { Quota, QuotaSettings } from '../../../src/client/types/maintenance_types.ts';
@@ -25,7 +27,7 @@ export type DoorCompare = Where &
 export interface DoorPut {
   readonly type: 'put';
   readonly key: string;
-  /** Missing: the one that is there stays. */
+  /** If omitted, the put keeps the current value. */
   readonly value?: string;
   readonly lease?: bigint;
   readonly ignoreLease?: boolean;
@@ -41,7 +43,7 @@ export interface DoorRange {
   readonly keys: KeySelection;
   readonly view?: RangeView;
   readonly revision?: number;
-  /** Outside of transactions. */
+  /** Applies only outside transactions. */
   readonly level?: 'linearizable' | 'sequential';
 }
 export interface DoorTxn {
@@ -71,13 +73,13 @@ export type Seen =
     }
   | { readonly type: 'txn'; readonly succeeded: boolean; readonly results: readonly Seen[] };
 export interface Answer {
-  /** The store's. */
+  /** The store's revision. */
   readonly revision: number;
   readonly result: Seen;
 }
 export interface SeenEvent {
   readonly type: 'put' | 'delete';
-  /** For a delete: no value, and the numbers of the deletion. */
+  /** For a delete, the value is empty and the revisions and version describe the deletion. */
   readonly entry: Omit<SeenEntry, 'lease'>;
   readonly previous: SeenEntry | undefined;
 }
@@ -85,32 +87,32 @@ export interface DoorWatch {
   readonly keys: KeySelection;
   readonly fromRevision: number;
   readonly prevKv: boolean;
-  /** Enough. */
+  /** The number of events to collect. */
   readonly events: number;
 }
 
-/** Every call fails with a DoorError where the store refuses. */
+/** Every method throws a `DoorError` if the store rejects the request. */
 export interface Door {
   readonly name: string;
-  /** How the door tells of a refusal: some have one word for several codes. */
+  /** Returns the error code that this door reports for `code`. Some doors map several codes to one. */
   shows(code: ErrorCode): ErrorCode;
   run(operation: DoorOperation): Promise<Answer>;
   compact(revision: number): Promise<void>;
-  /** Where the door can ask for them; they hold for every door. */
+  /** Present if the door can manage quotas. Every door enforces them. */
   readonly quotas?: {
     set(prefix: string, settings: QuotaSettings): Promise<void>;
     remove(prefix: string): Promise<void>;
     list(): Promise<readonly (Omit<Quota, 'prefix'> & { readonly prefix: string })[]>;
   };
-  /** Gives the time to live. */
+  /** Returns the granted TTL. */
   grant(id: bigint, ttlMs: number): Promise<number>;
   revoke(id: bigint): Promise<void>;
-  /** undefined: there is no such lease. */
+  /** Returns undefined if the lease does not exist. */
   lease(id: bigint): Promise<{ readonly ttlMs: number; readonly keys: readonly string[] } | undefined>;
   leases(): Promise<readonly bigint[]>;
   /** Renews a lease once. */
   keepAlive(id: bigint): Promise<void>;
-  /** The first so many events. */
+  /** Returns the first `request.events` events. */
   watch(request: DoorWatch): Promise<readonly SeenEvent[]>;
   close(): Promise<void>;
 }

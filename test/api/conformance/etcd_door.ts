@@ -1,4 +1,7 @@
-/** etcd's door, by whichever transport: its messages and texts brought to the suite's shape. */
+/**
+ * Conformance adapter for the etcd door over any transport. Converts etcd's messages and errors to the
+ * suite's types.
+ */
 import { ETCD_ERRORS, toGrpcError } from '../../../src/api/grpc/etcd_errors.ts';
 import {
   CompactionRequest,
@@ -76,7 +79,7 @@ const TIME_TO_LIVE = method('Lease/LeaseTimeToLive', LeaseTimeToLiveRequest, Lea
 const LEASES = method('Lease/LeaseLeases', LeaseLeasesRequest, LeaseLeasesResponse);
 const WATCH = method('Watch/Watch', WatchRequest, WatchResponse);
 
-/** What the texts of etcd stand for, where the suite provokes them. */
+/** The error codes that the suite provokes and recognizes by their etcd message. */
 const CODES: readonly ErrorCode[] = [
   'REQUEST_TOO_LARGE',
   'DUPLICATE_KEY',
@@ -195,7 +198,7 @@ export class EtcdDoorClient implements Door {
   }
 }
 
-/** The first of the codes that etcd tells of by these very words. */
+/** Returns the first error code that maps to exactly this gRPC status and etcd message. */
 function named(status: number, message: string): ErrorCode | undefined {
   return CODES.find((code) => {
     const known = toGrpcError(new KvError(code, ''));
@@ -211,7 +214,10 @@ function codeOf({ status, message }: EtcdRefusal): ErrorCode | undefined {
   return status === ETCD_ERRORS.EmptyKey[0] ? 'INVALID_ARGUMENT' : undefined;
 }
 
-/** Of a range without an end: the keys from its start on. */
+/**
+ * Converts a key selection to an etcd range. A `range_end` of one zero byte selects all keys from `key`
+ * onward.
+ */
 function bounds(keys: KeySelection): { key: Uint8Array; range_end: Uint8Array } {
   const { key, prefix, start, end } = keys;
   if (key !== undefined) return { key: bytes(String(key)), range_end: NO_BYTES };

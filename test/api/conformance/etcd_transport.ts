@@ -1,4 +1,4 @@
-/** How etcd's messages reach the door: as gRPC over Node's own HTTP/2, and as JSON through the gateway. */
+/** Transports for etcd messages: gRPC over `node:http2`, and JSON through the gateway. */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { connect, type IncomingHttpHeaders } from 'node:http2';
 import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway/paths.ts';
@@ -6,7 +6,7 @@ import { fromJson, toJson } from '../../../src/api/grpc/protobuf/json.ts';
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 
-/** A refusal: gRPC's number and etcd's text. */
+/** An error response with its gRPC status and etcd message. */
 export class EtcdRefusal extends Error {
   readonly status: number;
 
@@ -24,12 +24,15 @@ export interface EtcdMethod<Q extends object, R extends object> {
 
 export interface EtcdTransport {
   readonly name: string;
-  /** Sends one message and gives the answers as they come, until the caller has enough. @throws EtcdRefusal */
+  /**
+   * Sends one request and yields the responses until the caller stops iterating.
+   * @throws EtcdRefusal
+   */
   call<Q extends object, R extends object>(method: EtcdMethod<Q, R>, request: Q): AsyncIterable<R>;
   close(): Promise<void>;
 }
 
-/** @param token of Authenticate; where rights are enforced */
+/** @param token The token from Authenticate. Required if authentication is enabled. */
 export function grpcTransport(address: string, token?: string): EtcdTransport {
   const session = connect(`http://${address}`);
   return {
@@ -82,7 +85,7 @@ function framed<Q extends object>(type: MessageType<Q>, message: Q): Buffer {
   return frame;
 }
 
-/** @param token as for grpcTransport */
+/** @param token See `grpcTransport`. */
 export function jsonTransport(address: string, token?: string): EtcdTransport {
   const paths = new Map(Object.entries(GATEWAY_PATHS).map(([path, method]) => [method, path]));
   return {

@@ -1,4 +1,7 @@
-/** `fetch` for clients of the REST door that asks over a NATS server: each route is the call that has its name, with the parameters as fields. */
+/**
+ * A `fetch` that sends REST requests over NATS. Each route maps to the call of the same name, and its
+ * parameters become fields.
+ */
 import { createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
 import { ROUTE_BY_CALL } from '../../../src/api/nats/json_routes.ts';
 import { RouteTable } from '../../../src/api/rest/routing/route_table.ts';
@@ -44,7 +47,7 @@ function responseOf({ data, headers: got }: Msg): Response {
   });
 }
 
-/** As server-sent events, until the reader leaves. */
+/** Streams the messages as server-sent events until the reader cancels. */
 function eventStream(first: Msg, rest: AsyncIterator<Msg>): ReadableStream {
   let message = first;
   return new ReadableStream({

@@ -1,4 +1,4 @@
-/** A server with all its doors, in this process, and the directory that it leaves nothing in. */
+/** Starts an in-process server with all doors. Stopping it removes its temporary directory. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ export interface OneServer {
   /** HOST:PORT of each door. */
   readonly tcp: string;
   readonly etcd: string;
-  /** The store as a program sees it that has the node in its own process. Closing it leaves the server be. */
+  /** Returns an embedded store on the server's node. Closing the store does not stop the server. */
   embedded(): Store;
   stop(): Promise<void>;
 }

@@ -1,4 +1,7 @@
-/** The REST door, asked with `fetch`: by the plain route where there is one, else by a transaction of one operation. */
+/**
+ * Conformance adapter for the REST door, using `fetch`. An operation without a dedicated route runs as a
+ * single-operation transaction.
+ */
 import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/errors.ts';
 import { leaseText } from '../../../src/wire/commands/lease_codec.ts';
@@ -164,7 +167,7 @@ export class RestDoorClient implements Door {
     };
   }
 
-  /** All pages. */
+  /** Reads all pages of a range. */
   async #list(keys: KeySelection, query: Query): Promise<Answer> {
     const entries: SeenEntry[] = [];
     for (let cursor: string | undefined; ; ) {
@@ -194,7 +197,7 @@ export class RestDoorClient implements Door {
     return answer as T;
   }
 
-  /** @throws DoorError, but for what is not there */
+  /** @throws DoorError for any error status except 404. */
   async #ask(method: string, path: string, query: Query = {}, body?: string): Promise<Response> {
     const search = new URLSearchParams();
     for (const [name, value] of Object.entries(query))
@@ -214,7 +217,7 @@ function refusalIn(problem: unknown): DoorError {
   return new DoorError(code, detail);
 }
 
-/** Reads tell it in a header, writes in their answer. */
+/** Reads return the revision in a header, writes in the body. */
 function revisionOf(response: Response, body: unknown): number {
   const header = response.headers.get('kvorum-revision');
   return header === null ? (body as { revision: number }).revision : Number(header);

@@ -1,4 +1,4 @@
-/** The public store as a door: in this process, or over the client protocol. */
+/** Conformance adapter for the public `Store`, either embedded or over the client protocol. */
 import type {
   KeyEntry,
   Store,
@@ -39,7 +39,7 @@ export class StoreDoor implements Door {
     return told(this.#run(operation));
   }
 
-  /** By the plain call where there is one, else as the only operation of a transaction. */
+  /** Uses the dedicated store method if one exists, otherwise a single-operation transaction. */
   async #run(operation: DoorOperation): Promise<Answer> {
     const store = this.#store;
     switch (operation.type) {

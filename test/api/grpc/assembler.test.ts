@@ -1,4 +1,4 @@
-/** Messages of gRPC out of bytes that come in pieces: bounds, compression, the shared budget. */
+/** Tests reassembly of gRPC messages from chunks: size limits, compression and the shared memory budget. */
 import { gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,7 @@
-/** What a real node does with requests that no client should send, and with clients that do not read: an error with its code, and others are served as before. */
+/**
+ * Tests a real node with invalid requests and clients that stop reading. The node returns the right error
+ * code and keeps serving other clients.
+ */
 import { Client, credentials, type ServiceError, status } from '@grpc/grpc-js';
 import * as assert from 'uvu/assert';
 import { AlarmRequest } from '../../../src/api/grpc/messages/cluster.ts';
@@ -33,7 +36,7 @@ function encoded<T extends object>(type: MessageType<T>, message: Partial<T>): B
   return out.copyFrom(0);
 }
 
-/** The status of a call; `OK` without a text. */
+/** Makes a unary call and returns its status code and message. The message is empty for `OK`. */
 function ask(path: string, bytes: Buffer): Promise<[code: number, text: string]> {
   return new Promise((resolve) => {
     client.makeUnaryRequest(path, same, same, bytes, (error: ServiceError | null) => {

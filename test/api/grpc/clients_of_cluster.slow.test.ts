@@ -1,5 +1,6 @@
 /**
- * Clients of etcd as their users have them, unchanged, against three nodes: the npm package `etcd3`, and `curl` at the JSON gateway. They use different nodes, and go on when the leader dies.
+ * Runs unmodified etcd clients against three nodes: the npm package `etcd3`, and `curl` on the JSON gateway.
+ * The clients use different nodes and keep working after the leader dies.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -21,7 +22,10 @@ import { eventually } from '../../waiting.ts';
 
 let cluster: LocalCluster;
 const clients: Etcd3[] = [];
-/** Of locks and elections. etcd3 leaves a timer of this length behind where the answer to a keep-alive comes after the release. */
+/**
+ * TTL for locks and elections. etcd3 leaks a timer of this length if a keep-alive response arrives after the
+ * release.
+ */
 const TTL_SECONDS = 10;
 const CURL = ['--silent', '--show-error', '--max-time', '20'];
 
@@ -56,7 +60,7 @@ function curl(path: string, body: object | undefined, headers: readonly string[]
 test('etcd3: keys, ranges, transactions, watches and leases over different nodes', async () => {
   cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
   const [one, other] = [connect(0), connect(1, 2)];
-  // The lines of the README.
+  // The example from the README.
   await one.put('greeting').value('hello');
   const lease = one.lease(30);
   const kept = once(lease, 'keepaliveSucceeded');
@@ -166,10 +170,10 @@ test('users: etcd3 and curl with tokens', async () => {
   assert.is(curl('/v3/kv/range', { key: base64('greeting') }).error, 'etcdserver: user name is empty');
   const { token } = curl('/v3/auth/authenticate', { name: 'root', password: 'secret' });
   const authorization = [`Authorization: ${token}`];
-  // A token counts at every node.
+  // A token is valid on every node.
   const { kvs } = curl('/v3/kv/range', { key: base64('greeting') }, authorization, 2);
   assert.is(plain(kvs![0]!.value), 'hello');
-  // Keeping a lease alive needs no token that still holds.
+  // A lease keep-alive does not require a valid token.
   const { ID } = curl('/v3/lease/grant', { TTL: 60 }, authorization);
   for (const header of [[], ['Authorization: old.1']])
     assert.equal((curl('/v3/lease/keepalive', { ID }, header)['result'] as Curled)['TTL'], '60');

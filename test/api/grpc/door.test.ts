@@ -1,5 +1,6 @@
 /**
- * The door for clients of etcd over a service in memory: @grpc/grpc-js and etcd3 as clients, gRPC's own rules with bare HTTP/2, the JSON gateway over both versions of HTTP, and closing.
+ * Tests the etcd door over an in-memory service: the @grpc/grpc-js and etcd3 clients, gRPC protocol rules
+ * over raw HTTP/2, the JSON gateway over HTTP/1.1 and HTTP/2, and shutdown.
  */
 import { request as httpRequest } from 'node:http';
 import { type ClientHttp2Session, connect as connectHttp2, type IncomingHttpHeaders } from 'node:http2';
@@ -31,7 +32,10 @@ interface Served {
   readonly problems: unknown[];
 }
 
-/** What a test has opened, for the end of it: a failed assertion leaves nothing behind that keeps the process alive. */
+/**
+ * Cleanup callbacks that run after each test, so that a failed assertion leaves no handle that keeps the
+ * process alive.
+ */
 const opened: (() => unknown)[] = [];
 
 test.after.each(async () => {
@@ -114,7 +118,7 @@ function call(
   });
 }
 
-/** A request whose message has so many bytes. */
+/** Builds a put request whose message is `sizeBytes` long. */
 function messageOf(sizeBytes: number): Buffer {
   const withoutValue = bytesOf(PutRequest, { key: text('k'), value: Buffer.alloc(100_000) }).length - 100_000;
   const prefixBytes = 5;
@@ -232,7 +236,7 @@ test("gRPC's rules: compression, prefixes, lengths, time-outs, one message a cal
   const { door, address, service } = await serve({
     limits: { maxCommandBytes: 70_000, maxValueBytes: 1_000, maxKeyBytes: 1_000, maxTxnOperations: 1_000 },
   });
-  // A command, the fields around it, and what a thousand operations take beside their keys and values.
+  // The command size limit, plus the envelope fields, plus the encoding overhead of 1,000 operations.
   const maxMessageBytes = 70_000 + 512 * 1024 + 1_000 * 32;
   const session = openSession(address);
   const range = bytesOf(RangeRequest, { key: text('k') });
@@ -262,7 +266,7 @@ test("gRPC's rules: compression, prefixes, lengths, time-outs, one message a cal
   await door.close();
 });
 
-/** A stream of watches by hand. */
+/** A minimal Watch client over a raw HTTP/2 stream. */
 class WatchClient {
   readonly responses: WatchResponse[] = [];
   status: string | undefined;

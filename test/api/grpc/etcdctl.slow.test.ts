@@ -1,6 +1,6 @@
 /**
- * etcdctl of Debian, unchanged, against three nodes of `kvorum local`: what it prints for each of its verbs, and for what may not be, through different nodes. Across a leader's death:
- * etcdctl_leader_death.slow.test.ts and etcdctl_users.slow.test.ts.
+ * Runs Debian's unmodified etcdctl against the three nodes of `kvorum local` and checks the output and errors
+ * of each command. For leader failure, see etcdctl_leader_death.slow.test.ts and etcdctl_users.slow.test.ts.
  */
 // needs: etcdctl
 import { statSync } from 'node:fs';
@@ -196,7 +196,7 @@ if (binaries !== undefined) {
     const directory = temporaryDirectory();
     const file = `${directory}/saved`;
     await lines(['snapshot', 'save', file], '', [cluster.endpoints[1]!]);
-    // What clients of etcd know a whole snapshot by.
+    // etcd clients recognize a complete snapshot by this size.
     assert.is(statSync(file).size % 512, 32);
     const data = `${directory}/restored`;
     const restored = await kvorum(['restore', file, '--data', data]);

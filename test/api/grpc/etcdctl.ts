@@ -1,7 +1,10 @@
 /**
- * etcdctl of Debian as its users have it, for tests: single runs and running ones, and three nodes that a test stops and starts one by one.
+ * Runs Debian's etcdctl in the foreground or background, and provides a three-node cluster whose nodes stop
+ * and start individually.
  *
- * Invariants: a run ends within its limit, and one that should succeed shows what it said when it does not; what goes on ends with the test.
+ * Invariants:
+ * - A foreground run has a timeout, and reports its error output if it fails unexpectedly.
+ * - Background processes are killed when the test ends.
  */
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
@@ -26,12 +29,12 @@ export interface Run {
   readonly status: number;
 }
 
-/** One that goes on until it ends by itself or is told to. */
+/** A background etcdctl process. It runs until it exits or receives a signal. */
 export interface Running {
   readonly child: ChildProcess;
   out(): string;
   errors(): string;
-  /** Its status; of one that a signal ended, -1. */
+  /** Resolves to the exit code, or -1 if a signal killed the process. */
   readonly ended: Promise<number>;
 }
 
@@ -52,20 +55,20 @@ export class Etcdctl {
         const status = typeof error?.code === 'number' ? error.code : error === null ? 0 : -1;
         resolve({ out, errors, status });
       });
-      // One that needs no input may have ended before it is given any.
+      // A command that reads no input may exit before stdin is written.
       child.stdin?.on('error', () => undefined);
       child.stdin?.end(input);
     });
   }
 
-  /** What a run that must succeed prints, as lines. */
+  /** Runs a command, asserts that it succeeds and returns its stdout lines. */
   async lines(args: readonly string[], input = ''): Promise<string[]> {
     const { out, errors, status } = await this.run(args, input);
     assert.is(status, 0, `etcdctl ${args.join(' ')}: ${errors}`);
     return out.trimEnd().split('\n');
   }
 
-  /** What a run that must fail says. */
+  /** Runs a command, asserts that it fails and returns its stderr. */
   async failure(args: readonly string[], input = ''): Promise<string> {
     const { errors, status } = await this.run(args, input);
     assert.is.not(status, 0, `etcdctl ${args.join(' ')} did not fail`);
@@ -87,7 +90,7 @@ export class Etcdctl {
   }
 }
 
-/** Waits until it has printed this. */
+/** Waits until the stdout of the process matches `pattern`. */
 export function seen(what: string, { out, errors }: Running, pattern: RegExp): Promise<true> {
   return eventually(what, () => {
     if (pattern.test(out())) return true;
@@ -95,7 +98,7 @@ export function seen(what: string, { out, errors }: Running, pattern: RegExp): P
   });
 }
 
-/** Ctrl-C, and its end. */
+/** Sends SIGINT and waits for the process to exit. */
 export async function interrupted({ child, ended }: Running): Promise<void> {
   child.kill('SIGINT');
   await ended;
@@ -108,7 +111,7 @@ export interface TrioOptions {
   readonly links?: Links;
 }
 
-/** Three nodes, each a `kvorum serve` that founds the cluster with the others. */
+/** Three `kvorum serve` processes that bootstrap a cluster together. */
 export class Trio {
   readonly endpoints: readonly string[];
   readonly #ports: number[];
@@ -147,7 +150,7 @@ export class Trio {
     this.#nodes.set(id, await serve({ data, clientPort, peerPort, args, ...(config && { config }) }));
   }
 
-  /** Where a node listens for its peers from its next start on. */
+  /** Sets the peer port of a node. Takes effect when the node next starts. */
   moved(id: number, peerPort: number): void {
     this.#ports[(id - 1) * 2 + 1] = peerPort;
   }
@@ -156,7 +159,7 @@ export class Trio {
     return this.endpoints[id - 1]!;
   }
 
-  /** Those of the other two. */
+  /** Returns the endpoints of the other two nodes. */
   others(id: number): string[] {
     return this.endpoints.filter((one) => one !== this.endpoint(id));
   }
@@ -170,7 +173,7 @@ export class Trio {
     await Promise.all([...this.#nodes.keys()].map((id) => this.end(id)));
   }
 
-  /** The id of who leads, once all that run follow it. */
+  /** Waits until all running nodes follow one leader and returns its ID. */
   leader(): Promise<number> {
     const endpoints = [...this.#nodes.keys()].map((id) => this.endpoint(id));
     return eventually('a leader that all follow', async () => {
@@ -190,7 +193,7 @@ export class Trio {
     return this.#ports[(id - 1) * 2 + 1]!;
   }
 
-  /** Where the others look for it. */
+  /** Returns the port that peers dial: the proxy's if there is one, otherwise the node's own. */
   #peerDoor(id: number): number {
     return this.#options.links === undefined ? this.#peerPort(id) : this.#ports[5 + id]!;
   }

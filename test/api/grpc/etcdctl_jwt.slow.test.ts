@@ -1,4 +1,4 @@
-/** etcdctl against a node whose tokens are JSON Web Tokens, and a token of a real etcd that has the same keys. */
+/** Tests etcdctl against a node that issues JWTs, and a token issued by a real etcd with the same keys. */
 // needs: etcd, etcdctl
 import { spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
@@ -24,7 +24,7 @@ const pub = file(directory, 'pub.pem', publicPem(keys));
 const priv = file(directory, 'priv.pem', privatePem(keys));
 const WORDS = `jwt,pub-key=${pub},priv-key=${priv},sign-method=ES256,ttl=10m`;
 
-/** Gives the answer of a JSON gateway, and the status. */
+/** Posts to a JSON gateway. Returns the HTTP status and the token in the response, if any. */
 async function ask(url: string, call: string, body: object, headers: Record<string, string> = {}) {
   const answer = await fetch(`${url}/v3/${call}`, { method: 'POST', body: JSON.stringify(body), headers });
   return { status: answer.status, token: ((await answer.json()) as { token?: string }).token ?? '' };

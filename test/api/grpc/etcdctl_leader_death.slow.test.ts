@@ -1,7 +1,9 @@
 /**
- * etcdctl across a leader's death: what is running goes on where it was, and every verb works against who is left, with the dead node named first, and again when that node is back.
+ * Tests etcdctl across a leader failure. Running commands resume. Every command works with the dead node
+ * listed as the first endpoint, and again after that node restarts.
  *
- * `etcdctl check perf` writes all the while, through the two nodes that live: only those may fail that were under way when the leader died. Verbs about users are in etcdctl_users.slow.test.ts.
+ * `etcdctl check perf` writes through the two surviving nodes throughout. Only writes in flight when the
+ * leader dies may fail. For user commands, see etcdctl_users.slow.test.ts.
  */
 // waits: for elections and time-outs of clients
 // needs: etcdctl
@@ -14,9 +16,9 @@ import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
 import { Etcdctl, interrupted, type Running, seen, Trio } from './etcdctl.ts';
 
-/** A minute of it is etcdctl's own doing. */
+/** `etcdctl check perf` itself runs for one minute. */
 const CHECK_LIMIT_MS = 100_000;
-/** It has a write of each of so many under way. */
+/** `check perf` uses this many clients, each with one write in flight. */
 const CHECK_CLIENTS = 50;
 const KEPT_SECONDS = 6;
 const WATCHERS = 3;
@@ -25,9 +27,9 @@ const binaries = requireBinaries(['etcdctl']);
 let trio: Trio;
 let dead: number;
 let mirror: ServedNode;
-/** All three nodes, the one that is to die first. */
+/** Uses all three endpoints. The node that will be killed is listed first. */
 let all: Etcdctl;
-/** The two that live. */
+/** Uses only the two surviving nodes. */
 let survivors: Etcdctl;
 let one: Etcdctl;
 let check: Running;
@@ -70,7 +72,7 @@ if (binaries !== undefined) {
     const lease = await granted(KEPT_SECONDS);
     await all.lines(['put', 'kept', 'alive', '--lease', lease]);
     await all.lines(['put', 'm/before', '1']);
-    // Each picks one of the nodes for itself.
+    // Each process picks its own node.
     const watchers = Array.from({ length: WATCHERS }, () => all.running(['watch', '--prefix', 'w/']));
     const keeper = all.running(['lease', 'keep-alive', lease]);
     const holder = all.running(['lock', 'resource']);
@@ -91,7 +93,7 @@ if (binaries !== undefined) {
         (await mirrored.lines(['get', key, '--print-value-only']))[0] === value ? true : undefined,
       );
     await copied('m/before', '1');
-    // A watch says nothing when it stands: a write that it shows does.
+    // etcdctl prints nothing when a watch is established, so write until it prints an event.
     for (const [i, watcher] of watchers.entries()) {
       await eventually('a watch', async () => {
         if (times(/ready/g, watcher) > 0) return true;
@@ -157,12 +159,13 @@ if (binaries !== undefined) {
       () => check.child.exitCode ?? undefined,
       CHECK_LIMIT_MS,
     );
-    // Without its progress, which rewrites its line.
+    // Strip the progress bar, which redraws its line.
     const said = check.out().replaceAll(/^.*\r/gm, '') + check.errors();
-    // Whether a figure passes is the machine's business, and the killed leader's: an election takes longer than the half second that the slowest write may take.
+    // Do not require the figures to pass. They depend on the machine, and an election exceeds the 0.5 s limit
+    // for the slowest write.
     for (const figure of ['Throughput', 'Slowest request', 'Stddev'])
       assert.match(said, new RegExp(`${figure} .*\\d`), said);
-    // What was under way to the leader as it died may have been lost or not, as with an etcd, and is not tried again.
+    // As in etcd, writes in flight to the dying leader have an unknown outcome and are not retried.
     const failed = [...said.matchAll(/ERROR\((.*)\) -> (\d+)/g)];
     for (const [, error] of failed) assert.match(error!, 'possibly due to previous leader failure');
     assert.ok(failed.reduce((sum, [, , count]) => sum + Number(count), 0) <= CHECK_CLIENTS, said);
@@ -211,7 +214,10 @@ async function everyWrite(): Promise<void> {
   assert.match(await all.failure(['get', 'v/1', '--rev', String(revision - 1)]), 'has been compacted');
 }
 
-/** Verbs that ask each node in turn: they say which of them is dead, and what the others are. */
+/**
+ * Checks the commands that query each node in turn. They must report the dead node and print results for the
+ * others.
+ */
 async function everyLookAtNodes(back: boolean): Promise<void> {
   const eachNode = etcdctl(
     [trio.endpoint(dead), ...trio.others(dead)],
@@ -230,7 +236,7 @@ async function everyLookAtNodes(back: boolean): Promise<void> {
   assert.is(status.match(/, true, false, /g)?.length, 1, `one leads: ${status}`);
   await ask(['endpoint', 'status', '--cluster'], /, 3\.\d\.\d+, /g);
   await ask(['defrag'], /Finished defragmenting/g);
-  // Of one revision: `check perf` goes on writing.
+  // Hash at a fixed revision, because `check perf` is still writing.
   const revision = String(await revisionNow());
   const hashes = await ask(['endpoint', 'hashkv', '--rev', revision], /:\d+, \d+/g);
   assert.is(new Set(hashes.match(/, \d+/g)).size, 1, hashes);
@@ -251,7 +257,8 @@ async function everyChangeOfNodes(): Promise<void> {
   assert.match(await all.failure(['member', 'promote', id]), 'in sync with leader');
   await all.lines(['member', 'remove', id]);
   assert.is((await all.lines(['member', 'list'])).length, 3);
-  // These two ask one node after the other, or one alone, and give up where it is dead: etcdctl of etcd does so, too.
+  // `move-leader` queries each endpoint in turn and `snapshot save` uses only one. Both fail on a dead
+  // endpoint, as they do against etcd.
   const leader = await trio.leader();
   const next = [1, 2, 3].find((one) => one !== leader && one !== dead)!;
   assert.match(

@@ -1,4 +1,7 @@
-/** Members that move and join, as an operator with etcdctl has it: `member update` and a restart at the new address, `member add` and the new node's first start. And `check datascale`. */
+/**
+ * Tests membership changes with etcdctl: `member update` with a restart at the new address, and `member add`
+ * with the new node's first start. Also tests `check datascale`.
+ */
 // needs: etcdctl
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
@@ -16,7 +19,7 @@ let all: Etcdctl;
 const at = (endpoints: readonly string[]): Etcdctl =>
   new Etcdctl(binaries!.etcdctl, endpoints, ['--command-timeout', '25s']);
 
-/** That a node is found by the others: without it there is no majority. */
+/** Asserts that peers can reach node `id`: stops another node, so that the quorum needs `id`, then writes. */
 async function neededAndFound(id: number, value: string): Promise<void> {
   const other = [1, 2, 3].find((one) => one !== id)!;
   await trio.end(other);
@@ -79,7 +82,7 @@ if (binaries !== undefined) {
     await trio.end(id);
     trio.moved(id, port);
     await trio.begin(id);
-    // Nobody answers the one that has moved, so that it cannot pass this on.
+    // The moved node receives no responses from its peers, so it cannot forward the update.
     const others = at(trio.others(id));
     await others.lines(['member', 'update', String(id), '--peer-urls', `http://127.0.0.1:${port}`]);
     await trio.leader();
@@ -123,7 +126,7 @@ if (binaries !== undefined) {
       '--auto-compact',
       '--auto-defrag',
     ]);
-    // How much memory is too much is etcdctl's opinion of etcd.
+    // Accept either verdict: etcdctl's memory threshold is meant for etcd.
     assert.match(out, /(PASS: Approximate|FAIL: .*) .*[\d.]+ MB/, out + errors);
     assert.not.match(out, /ERROR|too many errors/, out + errors);
     assert.equal(await all.lines(['get', '--prefix', '/etcdctl-check-datascale/']), ['']);

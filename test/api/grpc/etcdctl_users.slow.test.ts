@@ -1,4 +1,7 @@
-/** Users, roles and rights with etcdctl as somebody new to it types them, on three nodes that have none yet; and across a leader's death while rights are enforced. */
+/**
+ * Tests first-time setup of users, roles and permissions with etcdctl on three nodes, then a leader failure
+ * with authentication enabled.
+ */
 // needs: etcdctl
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
@@ -14,7 +17,7 @@ const binaries = requireBinaries(['etcdctl']);
 
 let trio: Trio;
 let dead: number;
-/** The one that is to die is named first. */
+/** The node that will be killed is the first endpoint. */
 let nobody: Etcdctl;
 let root: Etcdctl;
 let joe: Etcdctl;
@@ -33,7 +36,7 @@ if (binaries !== undefined) {
     assert.equal(await nobody.lines(['user', 'add', 'root', '--interactive=false'], 'secret\n'), [
       'User root created',
     ]);
-    // etcdctl hears that the role root is missing, makes it and gives it.
+    // When the server reports that the root role is missing, etcdctl creates and grants it.
     assert.equal(await nobody.lines(['auth', 'enable']), ['Authentication Enabled']);
     assert.equal(await root.lines(['role', 'list']), ['root']);
     assert.match((await root.lines(['user', 'get', 'root'])).join('\n'), 'Roles: root');
@@ -119,7 +122,7 @@ if (binaries !== undefined) {
   test('rights are given up, and enforced again', async () => {
     assert.equal(await root.lines(['auth', 'disable']), ['Authentication Disabled']);
     assert.equal(await nobody.lines(['get', 'pub/a']), ['pub/a', '1']);
-    // A client that still gives its password is let in.
+    // With authentication disabled, a client that still sends its password is accepted.
     assert.equal(await root.lines(['get', 'pub/a']), ['pub/a', '1']);
     assert.equal(await nobody.lines(['auth', 'enable']), ['Authentication Enabled']);
     assert.match(await nobody.failure(['get', 'pub/a']), 'etcdserver: user name is empty');

@@ -1,4 +1,4 @@
-/** Whole numbers of JSON keep every digit; all else is what JSON.parse gives. */
+/** Tests that `parseExactJson` keeps every digit of large integers and otherwise matches `JSON.parse`. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { parseExactJson } from '../../../src/api/grpc/gateway/exact_json.ts';

@@ -1,4 +1,4 @@
-/** A server of bare HTTP/2 for tests: each request goes to `answer`; what the clients sent raw is up to them. */
+/** A bare HTTP/2 test server that passes each request to `answer`, and a client that sends raw frames. */
 import { connect, type Socket } from 'node:net';
 import { Http2Connection, type Http2Options } from '../../../src/api/http2/connection.ts';
 import type { RequestHead } from '../../../src/api/http2/request_head.ts';
@@ -19,9 +19,9 @@ export interface H2Server {
   readonly port: number;
   readonly connections: Set<Http2Connection>;
   readonly requests: TestRequest[];
-  /** Reasons of connections that are over. */
+  /** The close reason of each closed connection. */
   readonly closed: string[];
-  /** Bounds that clients met. */
+  /** The limits that clients hit. */
   readonly met: string[];
   close(): Promise<void>;
 }
@@ -36,7 +36,7 @@ export const TEST_LIMITS: Http2Options['limits'] = {
 
 export interface H2ServerOptions {
   readonly limits?: Partial<Http2Options['limits']>;
-  /** Called when a request is whole; the default echoes its data. */
+  /** Called when a request is fully received. The default echoes the body. */
   readonly answer?: (request: TestRequest) => void;
   /** Called when a request begins. */
   readonly begin?: (request: TestRequest) => void;
@@ -119,7 +119,7 @@ export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Se
   };
 }
 
-/** A frame of HTTP/2 as it came. */
+/** A received HTTP/2 frame. */
 export interface RawFrame {
   readonly type: number;
   readonly flags: number;
@@ -127,7 +127,7 @@ export interface RawFrame {
   readonly payload: Buffer;
 }
 
-/** A client that sends what it is told and shows what comes back. */
+/** A client that sends raw bytes and records the frames it receives. */
 export class RawClient {
   readonly frames: RawFrame[] = [];
   ended = false;
@@ -149,7 +149,7 @@ export class RawClient {
     this.socket.on('error', () => undefined);
   }
 
-  /** Waits until `found` gives something, or the connection is closed (undefined then). */
+  /** Waits until `found` returns a value. Returns undefined if the connection closes first. */
   async until<T>(found: () => T | undefined): Promise<T | undefined> {
     for (;;) {
       const result = found();
@@ -168,7 +168,7 @@ export class RawClient {
     );
   }
 
-  /** The reason of the GOAWAY that ends the connection. */
+  /** Waits for the connection to close and returns the error code of its GOAWAY frame. */
   async goAwayReason(): Promise<number | undefined> {
     const frame = await this.frame(7);
     await this.until(() => (this.ended ? true : undefined));
@@ -222,7 +222,7 @@ export const rawPreface = Buffer.concat([
   rawFrame(4, 0, 0),
 ]);
 
-/** A header block of literals. */
+/** Encodes header fields as HPACK literals. */
 export function literalBlock(fields: readonly (readonly [string, string])[]): Buffer {
   const parts: Uint8Array[] = [];
   for (const [name, value] of fields) {

@@ -1,4 +1,7 @@
-/** Raw bytes that break HTTP/2's rules, or keep them and mean harm: a stream or a connection ends with the right reason, and the server serves others. */
+/**
+ * Tests malformed and abusive HTTP/2 traffic. The server closes the stream or connection with the right error
+ * code and keeps serving other clients.
+ */
 
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
@@ -291,7 +294,8 @@ test('more streams than allowed are refused, and taken again when there is room'
 test('more data than a window allows', async () => {
   const server = await startH2Server({ answer: () => undefined });
   const client = new RawClient(server.port);
-  // The window is given back while data arrives: only a sender that ignores it altogether passes it. Stream windows are 1 MiB, that of the connection 16 MiB.
+  // The server replenishes the window as data arrives, so only a sender that ignores flow control exceeds it.
+  // The window is 1 MiB per stream and 16 MiB per connection.
   client.send(rawPreface, request(1, false));
   client.send(rawFrame(DATA, 0, 1, Buffer.alloc(16_384)));
   client.send(request(3));
@@ -301,13 +305,16 @@ test('more data than a window allows', async () => {
   await server.close();
 });
 
-/** Sends `frames` until the server has had enough; gives the reason it tells, which must arrive although the client still writes. */
+/**
+ * Sends `frames` until the server closes the connection. Returns the GOAWAY error code, which must arrive
+ * even though the client is still writing.
+ */
 async function flood(server: H2Server, begin: Buffer, frames: (i: number) => Buffer, count: number) {
   const client = new RawClient(server.port);
   client.send(rawPreface, begin);
   for (let i = 0; i < count && !client.ended; i += 500) {
     client.send(...Array.from({ length: 500 }, (_, k) => frames(i + k)));
-    // Lets the other side speak.
+    // Yield so that the server can respond.
     await new Promise((done) => setImmediate(done));
   }
   const reason = await client.goAwayReason();

@@ -1,4 +1,7 @@
-/** Our HTTP/2 against the client of Node (nghttp2): bodies of every size, many streams, flow control in both directions, cancelling, going away. */
+/**
+ * Tests our HTTP/2 server with Node's client (nghttp2): body sizes, concurrent streams, flow control in both
+ * directions, cancellation and GOAWAY.
+ */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2';
 import * as assert from 'uvu/assert';
 import type { Http2Connection } from '../../../src/api/http2/connection.ts';
@@ -111,7 +114,7 @@ test('data, then trailers, also when the data has to wait for the window', async
 test('header values of all bytes that clients may send, long ones, and many', async () => {
   const server = await startH2Server();
   const session = connect(`http://127.0.0.1:${server.port}`);
-  // Repeated, so that the client finds them shorter in Huffman code.
+  // Repeat common characters so that the client chooses Huffman coding.
   const all = Array.from({ length: 94 }, (_, i) => String.fromCharCode(0x21 + i)).join('');
   const long = `${all}eeeeeeaaaaaaa000011122`.repeat(20);
   for (let round = 0; round < 3; round++) {

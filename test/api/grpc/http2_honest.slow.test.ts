@@ -1,4 +1,7 @@
-/** Clients that work hard and honestly never meet what is there against floods: as many frames of theirs as real clients send, as fast as they can. */
+/**
+ * Tests that busy, well-behaved clients never trigger flood protection. They send the same frames as real
+ * clients, at full speed.
+ */
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
 import { sleep } from '../../waiting.ts';
@@ -23,7 +26,10 @@ const AT_ONCE = 200;
 
 const block = literalBlock(REQUEST_FIELDS);
 
-/** Asks `count` times, `AT_ONCE` requests at a time; `after` gives what the client sends once it has an answer. Gives how many were answered. */
+/**
+ * Sends `count` requests, `AT_ONCE` at a time, and returns the number of responses. `after` returns the
+ * frames to send after each response.
+ */
 async function work(server: H2Server, count: number, after: (id: number) => Buffer[]): Promise<number> {
   const client = new RawClient(server.port);
   client.send(rawPreface);
@@ -57,7 +63,7 @@ test('two window updates and a ping for each call, at any speed', async () => {
 test('streams that are ended by the client once it has its answer', async () => {
   const server = await startH2Server({
     limits: { maxStreams: AT_ONCE },
-    // Such as keep-alives: an answer comes, the stream stays open.
+    // Respond but leave the stream open, as a keep-alive stream does.
     answer({ stream }) {
       stream.headers(200, [], false);
       const start = stream.beginData();

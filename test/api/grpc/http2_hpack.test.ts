@@ -1,4 +1,4 @@
-/** HPACK: examples of RFC 7541, what node:http2 makes of header lists, and bytes that are no header blocks. */
+/** Tests HPACK with the RFC 7541 examples, header lists encoded by `node:http2`, and malformed blocks. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
@@ -21,7 +21,7 @@ function refused(block: Buffer, decoder = new HeaderDecoder(LIMITS)): boolean {
   }
 }
 
-// RFC 7541, C.4: requests with Huffman coding; C.6: answers with a table of 256 bytes, from which entries are evicted.
+// RFC 7541 C.4 covers Huffman-coded requests. C.6 covers responses that evict entries from a 256-byte table.
 test('the requests of the standard, which share a table', () => {
   const decoder = new HeaderDecoder(LIMITS);
   const first = [':method', 'GET', ':scheme', 'http', ':path', '/', ':authority', 'www.example.com'];

@@ -1,4 +1,7 @@
-/** etcd's services Lock and Election on a real node, over the JSON gateway and bare gRPC: waiting, cancelling, deadlines, and the words of their errors. */
+/**
+ * Tests etcd's Lock and Election services on a real node, over the JSON gateway and raw gRPC: waiting,
+ * cancellation, deadlines and error messages.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';
 import { tmpdir } from 'node:os';
@@ -13,7 +16,7 @@ import { base64 } from '../../bytes.ts';
 import { test } from '../../suite.ts';
 import { pending, until } from '../../waiting.ts';
 
-/** What the gateway may answer, as far as it is looked at here. */
+/** The gateway response fields that these tests read. */
 interface Message {
   readonly ID: string;
   readonly key: string;
@@ -51,7 +54,7 @@ class Client {
     return (await this.post('lease/grant', { TTL: String(seconds) })).body.ID;
   }
 
-  /** Until the signal aborts, which throws. */
+  /** Passes each observed leader value to `take`. Throws when `signal` aborts. */
   async observe(name: string, signal: AbortSignal, take: (value: string) => void): Promise<void> {
     const init = { method: 'POST', body: JSON.stringify({ name }), signal };
     const answer = await fetch(`${this.#base}election/observe`, init);
@@ -148,7 +151,7 @@ test('who goes away while waiting leaves no place, and no lease of the server', 
       async () => (await client.post('lease/leases', {})).body.leases.length === 1,
       'the lease of the server to be revoked',
     );
-    // A place whose lease ends while it waits is told so once it is its turn.
+    // A waiter whose lease is revoked gets the error when it reaches the front of the queue.
     const short = await client.lease(60);
     const late = client.post('lock/lock', { name: base64('job'), lease: short });
     await until(async () => (await client.keys('job/')).length === 2, 'another place');

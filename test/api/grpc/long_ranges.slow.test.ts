@@ -1,4 +1,7 @@
-/** Ranges that are larger than what an answer may hold, or than a command may delete, over gRPC and JSON: whole, in order, of one revision, and at no more memory than their pages take. */
+/**
+ * Tests ranges that exceed the response size limit or the per-command delete limit, over gRPC and JSON.
+ * Results are complete, ordered and from one revision, and paging bounds the memory use.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect as connectHttp2, constants } from 'node:http2';
 import { tmpdir } from 'node:os';
@@ -33,7 +36,7 @@ test.after(async () => {
 
 interface Shown {
   readonly keys: string[];
-  /** A letter for each value that is whole. */
+  /** One character for each intact value. */
   readonly values: string;
   readonly more: boolean;
   readonly count: number;
@@ -75,7 +78,7 @@ async function overJson(request: Partial<RangeRequest>): Promise<Shown> {
 
 const everything = (): Partial<RangeRequest> => ({ key: Buffer.from('k/'), range_end: Buffer.from('k0') });
 
-/** `slowMs`: the client takes a pause after each piece. */
+/** @param slowMs How long the client pauses after each chunk. */
 async function overGrpc(request: Partial<RangeRequest>, slowMs = 0): Promise<Shown> {
   const out = new ByteOutput();
   RangeRequest.encode(out, RangeRequest.create({ ...everything(), ...request }));

@@ -1,5 +1,6 @@
 /**
- * The tables of messages against others' work: the numbers of etcd's own .proto files (as the package etcd3 ships them), and protobufjs as a second encoder and decoder.
+ * Checks our message definitions against etcd's .proto files (from the etcd3 package), and our codec against
+ * protobufjs.
  */
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -21,7 +22,7 @@ import { test } from '../../suite.ts';
 const require = createRequire(import.meta.url);
 const protoFolder = join(dirname(require.resolve('etcd3/package.json')), 'proto');
 
-/** etcd's messages as others have written them down. */
+/** Loads etcd's .proto files with protobufjs. */
 function etcdRoot(): protobuf.Root {
   const root = new protobuf.Root();
   for (const name of ['kv.proto', 'auth.proto', 'rpc.proto']) {
@@ -42,7 +43,7 @@ function typesOf(...modules: readonly object[]): AnyType[] {
 
 const types = typesOf(kv, watch, lease, cluster, auth);
 const KINDS: Readonly<Record<string, string>> = { bigInt64: 'int64', bigUint64: 'uint64' };
-/** Fields of later versions than the .proto files that we compare with. */
+/** Fields that are newer than the reference .proto files. */
 const NEWER = new Set([
   'etcdserverpb.AuthUserAddRequest.hashedPassword',
   'etcdserverpb.AuthUserChangePasswordRequest.hashedPassword',
@@ -77,7 +78,7 @@ test('every field has the number, the type and the place that etcd gives it, and
   assert.ok(compared > 150, `${compared} fields were compared`);
 });
 
-/** A message of a type with values that survive both ways; few levels deep. */
+/** Generates messages of `type` with limited nesting and values that survive a round trip. */
 function arbitrary(type: AnyType, depth = 0): fc.Arbitrary<GenericMessage> {
   const fields: Record<string, fc.Arbitrary<unknown>> = {};
   for (const field of type.fields) {
@@ -123,7 +124,7 @@ function arbitrary(type: AnyType, depth = 0): fc.Arbitrary<GenericMessage> {
       fields[field.name] = fc.constant(undefined);
     }
   }
-  // At most one of each oneof.
+  // Set at most one field of each oneof.
   const groups = type.fields.filter(({ oneof }) => oneof !== undefined);
   return fc.record(fields, { noNullPrototype: true }).chain((message) => {
     if (groups.length === 0 || depth > 2) return fc.constant(message);
@@ -322,7 +323,7 @@ test('what others may send: unknown fields of every wire type, packed and unpack
   const compare = kv.Compare.decode(Buffer.from('20053a0178', 'hex'));
   assert.is(compare.version, undefined);
   assert.equal([...compare.value!], [0x78]);
-  // A sort order that nobody knows is kept: the service says that it is none.
+  // The decoder keeps an unknown sort order. The service rejects it later.
   assert.is(kv.RangeRequest.decode(Buffer.from('2863', 'hex')).sort_order, 99);
   const largest = Buffer.from('18ffffffffffffffff7f', 'hex');
   assert.is(kv.RangeRequest.decode(largest).limit, Number.MAX_SAFE_INTEGER);

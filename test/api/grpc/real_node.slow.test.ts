@@ -1,4 +1,7 @@
-/** Clients of etcd against a real node: etcd3's transactions, leases, locks, users; and what the door says of itself by reflection. */
+/**
+ * Tests the etcd3 client against a real node (transactions, leases, locks, users), and gRPC server
+ * reflection.
+ */
 
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';

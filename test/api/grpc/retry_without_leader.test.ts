@@ -1,4 +1,7 @@
-/** Calls that find no leader are tried again, in virtual time; those that may have taken effect, and all other errors, are not. */
+/**
+ * Tests, in virtual time, that calls are retried while there is no leader. Calls that may have taken effect
+ * or that fail with another error are not retried.
+ */
 import * as assert from 'uvu/assert';
 import { toGrpcError } from '../../../src/api/grpc/etcd_errors.ts';
 import { PutRequest, PutResponse, RangeRequest, RangeResponse } from '../../../src/api/grpc/messages/kv.ts';
@@ -21,7 +24,7 @@ class Context extends LazySignal implements CallContext {
   }
 }
 
-/** Time that passes only while somebody waits. */
+/** A virtual clock that advances only when a timer fires. */
 class Waits {
   nowMs = 0;
   count = 0;
@@ -50,7 +53,7 @@ interface Outcome {
   readonly error: unknown;
 }
 
-/** What becomes of a put (or a range) whose attempts fail with these, one after the other; the last one for ever. */
+/** Runs a put or range whose attempts fail with `errors` in order. The last element repeats forever. */
 async function called(
   errors: readonly (Error | undefined)[],
   waits = new Waits(),
@@ -125,7 +128,7 @@ test('it is given up when an etcd, or the client, would', async () => {
     const { tries, error } = await called([UNREACHED], waits, new Context(timeoutMs));
     assert.is(error, UNREACHED);
     assert.ok(tries > 2);
-    // One pause more at most.
+    // The retries overshoot the limit by at most one backoff.
     assert.ok(waits.nowMs >= boundMs && waits.nowMs <= boundMs + 500, `${waits.nowMs} ms of ${boundMs}`);
   }
 });

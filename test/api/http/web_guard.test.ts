@@ -1,4 +1,6 @@
-/** Web pages may not use a node unless they are allowed to; programs notice nothing. */
+/**
+ * Tests that a node rejects requests from web pages that are not allowed. Non-browser clients are unaffected.
+ */
 import * as assert from 'uvu/assert';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../../src/api/http/exchange.ts';
 import { type WebGuardOptions, withOriginGuard } from '../../../src/api/http/web_guard.ts';

@@ -1,4 +1,4 @@
-/** Calls over a NATS server with the payloads of the client protocol. */
+/** Tests NATS calls that carry binary client-protocol payloads. */
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
@@ -17,7 +17,7 @@ const binaries = requireBinaries(['nats-server']);
 if (binaries !== undefined) {
   let lab: NatsLab;
   test.before(async () => {
-    // Smaller than what the store takes, so that what is too large for the server is quickly made.
+    // The NATS payload limit is below the store's, so oversized messages are cheap to build.
     lab = await NatsLab.start(binaries['nats-server'], {}, 'max_payload: 65536');
   });
   test.after(() => lab?.stop());

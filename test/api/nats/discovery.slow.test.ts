@@ -1,4 +1,4 @@
-/** Tools of NATS find the node as a service: with the client of the services protocol. */
+/** Tests that the NATS services client discovers the node as a service. */
 // needs: nats-server
 
 import { Svcm } from '@nats-io/services';

@@ -1,4 +1,7 @@
-/** Calls over a NATS server in JSON. The conformance suite asks for all else that the routes of REST can (test/api/conformance/). */
+/**
+ * Tests NATS calls with JSON payloads. The conformance suite (test/api/conformance/) covers the remaining
+ * REST operations.
+ */
 // needs: nats-server
 
 import * as assert from 'uvu/assert';

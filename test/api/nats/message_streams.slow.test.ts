@@ -1,4 +1,4 @@
-/** How streams over NATS go on and end while time passes. */
+/** Tests how NATS streams stay open or end as virtual time advances. */
 import * as assert from 'uvu/assert';
 import type { MessageStream } from '../../../src/api/nats/replies/message_stream.ts';
 import { MessageStreams } from '../../../src/api/nats/replies/message_streams.ts';

@@ -1,4 +1,4 @@
-/** A NATS server, a node that is connected to it, and a client that has nothing but the library of NATS. */
+/** Test fixture: a NATS server, a node connected to it, and a client that uses only the NATS library. */
 import { connect, createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
 import type { ConfigInput } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
@@ -15,7 +15,7 @@ import { type OneServer, startOneServer } from '../conformance/one_server.ts';
 
 export const SUBJECTS = subjectsOf('main');
 
-/** The library gives up after ten tries otherwise. */
+/** By default, the library gives up after ten reconnect attempts. */
 const RECONNECTS = { maxReconnectAttempts: -1, reconnectTimeWait: 100 };
 
 export interface Asked {
@@ -35,7 +35,7 @@ export class NatsLab {
     this.client = client;
   }
 
-  /** `user`: who the client is to the server. */
+  /** @param user The client's credentials for the NATS server. */
   static async start(
     binary: string,
     config: ConfigInput = {},
@@ -49,7 +49,7 @@ export class NatsLab {
     return lab;
   }
 
-  /** Until the node is in the queue group. */
+  /** Waits until the node has joined the queue group. */
   async untilReady(): Promise<void> {
     for (let tries = 0; ; tries++) {
       try {
@@ -67,14 +67,14 @@ export class NatsLab {
     return await this.client.request(SUBJECTS.call(call), payload, options);
   }
 
-  /** @throws KvError what the node answered */
+  /** @throws KvError if the node responds with an error. */
   async ask(call: string, payload: Uint8Array, asked?: Asked): Promise<ByteReader> {
     const { headers: got, data } = await this.message(call, payload, asked);
     if (got?.has('Kvorum-Code')) throw decodeError(new ByteReader(data));
     return new ByteReader(data);
   }
 
-  /** Gives the revision. */
+  /** Writes a key and returns the revision. */
   async put(key: string, value: string | Uint8Array, asked?: Asked): Promise<number> {
     const payload = Buffer.concat([timeoutOnly(), encodePut(key, value, 0, 0, 0, 0)]);
     const result = decodeResult(await this.ask('write', payload, asked));
@@ -82,7 +82,10 @@ export class NatsLab {
     return result.revision;
   }
 
-  /** What a streaming call answers, until the last message or until `take` says that it is enough. */
+  /**
+   * Yields and acknowledges the messages of a streaming call until the stream ends or the caller stops
+   * iterating.
+   */
   async *stream(call: string, payload: Uint8Array | string, asked: Asked = {}): AsyncGenerator<Msg> {
     const inbox = createInbox();
     const messages = this.client.subscribe(inbox);
@@ -113,7 +116,7 @@ function headersOf({ headers: given = {} }: Asked) {
   return all;
 }
 
-/** The payload of requests that say nothing else. */
+/** Returns the payload for a request whose only field is the timeout. */
 export const timeoutOnly = (): Uint8Array => new ByteWriter().varint(0).finish();
 
 export function getPayload(key: string): Uint8Array {

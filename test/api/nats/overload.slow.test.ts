@@ -1,4 +1,4 @@
-/** A node that has enough to do, one that is not ready, and who may ask for what. */
+/** Tests NATS calls to a node that is overloaded or not ready, and their authorization. */
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
@@ -48,7 +48,7 @@ if (binaries !== undefined) {
     assert.ok((await lab.put('k', 'v', { headers: { Authorization: basic('root:secret') } })) > 0);
     const login = Buffer.concat([timeoutOnly(), Buffer.from('\0\x04root\x06secret')]);
     const token = (await lab.ask('authenticate', login)).string();
-    // Header names come in any spelling.
+    // Header names are case-insensitive.
     const headers = { authorization: `Bearer ${token}` };
     const found = readGetResponse(await lab.ask('get', getPayload('k'), { headers }));
     assert.is(Buffer.from(found.record!.value).toString(), 'v');

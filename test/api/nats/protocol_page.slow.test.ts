@@ -1,4 +1,7 @@
-/** docs/formats/nats_protocol.md: its client runs as it is printed, with the permissions that it lists, and it names every call. */
+/**
+ * Checks docs/formats/nats_protocol.md: its example client runs with the listed permissions, and its tables
+ * list every call.
+ */
 // needs: nats-server
 
 import { execFile } from 'node:child_process';
@@ -37,7 +40,7 @@ if (binaries !== undefined) {
       user: 'app',
       pass: 'app-password',
     });
-    // Where the program finds the library of NATS.
+    // The example must be inside the project to resolve the NATS library.
     const directory = mkdtempSync(join(ROOT, 'build', 'example-'));
     try {
       const file = join(directory, 'client.mjs');

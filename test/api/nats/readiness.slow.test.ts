@@ -1,4 +1,7 @@
-/** Of the nodes of a queue group the server picks anyone: one that does not reach its leader has to leave it. */
+/**
+ * Tests that a node leaves the queue group when it cannot reach its leader, because NATS may route a request
+ * to any group member.
+ */
 import * as assert from 'uvu/assert';
 import { startNatsDoor } from '../../../src/api/nats/door.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';

@@ -1,4 +1,7 @@
-/** What is published while a side is cut off from the NATS server is lost: what calls, streams and repeated writes make of that. */
+/**
+ * Tests how calls, streams and retried writes handle the messages lost while either side is disconnected from
+ * NATS.
+ */
 // needs: nats-server
 // waits: for clients that reconnect
 
@@ -24,7 +27,7 @@ if (binaries !== undefined) {
     const { session } = (await lab.message('session-open', '{}', { headers })).json<{ session: number }>();
     const keyed = { headers: { ...headers, 'Idempotency-Key': `${session}.1` } };
     const add = JSON.stringify({ operations: [{ type: 'put', key: 'lost', value: 'x' }] });
-    // The node is cut off while it works: nobody hears its answer.
+    // The node is disconnected while it handles the write, so the response is lost.
     const lost = lab.message('batch', add, { ...keyed, timeoutMs: 1_000 }).catch((error: unknown) => error);
     await lab.client.flush();
     await lab.nats.kill();

@@ -1,4 +1,4 @@
-/** Streaming calls over a NATS server: many messages, each of which the client acknowledges. */
+/** Tests streaming calls over NATS, in which the client acknowledges each message. */
 // needs: nats-server
 
 import { createInbox, type Msg } from '@nats-io/transport-node';

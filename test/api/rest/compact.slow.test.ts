@@ -1,4 +1,4 @@
-/** History over REST: what is dropped, and what is said of it. */
+/** Tests history compaction over REST: which revisions it drops and how the door reports that. */
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
 import { type OneServer, startOneServer } from '../conformance/one_server.ts';

@@ -1,4 +1,6 @@
-/** Locks and elections over REST: one holder at a time, in the order of coming, and nothing left of who gave up. */
+/**
+ * Tests locks and elections over REST: mutual exclusion, FIFO order, and cleanup after waiters that give up.
+ */
 // waits: for leases to end
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
@@ -33,7 +35,7 @@ test('a lock goes from one holder to the next', async () => {
   const { lease, revision } = await second;
   assert.ok(revision > first.revision);
   assert.is((await remove(`locks/jobs/daily?lease=${first.lease}`, 404)).code, 'NOT_FOUND');
-  // A lease that ends releases what it held.
+  // Revoking a lease releases its lock.
   await remove(`leases/${lease}`);
   assert.is(await inLine('jobs/daily'), 0);
   await rest.post('locks/jobs/daily?wait=0');
@@ -59,7 +61,8 @@ test('the lease of a place is kept alive while its client waits', async () => {
   const { lease } = await rest.post('locks/long');
   const second = rest.post('locks/long?ttl=1s&wait=20s');
   await waiting('long', 2);
-  // As short, and younger: when it is over, the other one would be.
+  // This lease has the same TTL but starts later. Once it expires, the waiter's lease would have expired too
+  // without keep-alives.
   const younger = (await rest.post('leases?ttl=1s')).lease;
   await eventually('the lease that nobody keeps alive has ended', async () => {
     const { leases } = await rest.json('leases');

@@ -1,4 +1,7 @@
-/** A cluster that is changed over REST: a second member comes, votes, leads, moves and goes. */
+/**
+ * Tests membership changes over REST: a second member joins, is promoted, becomes leader, changes its address
+ * and is removed.
+ */
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
@@ -24,7 +27,7 @@ const remove = (path: string, status = 200) => rest.json(path, { method: 'DELETE
 const rolesIn = ({ members }: { members: { id: number; role: string }[] }): string[] =>
   members.map(({ id, role }) => `${id} ${role}`);
 
-/** Joins as a member without a vote. */
+/** Starts a server that joins as a non-voting member. */
 function startLearner(): Promise<Server> {
   const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' };
   return startServer({
@@ -69,7 +72,7 @@ test('what is no address and no member is rejected', async () => {
     (await rest.post('members', { peerAddress: 'here' }, 400)).detail,
     'peerAddress is "here", allowed: HOST:PORT or nats://NAME',
   );
-  // A member that others reach over NATS is no mistake: only its missing address for clients is.
+  // A NATS peer address is valid, so the error is about the missing client address.
   assert.match((await rest.post('members', { peerAddress: 'nats://a' }, 400)).detail, 'clientAddress');
   assert.match((await rest.post('members', undefined, 400)).detail, 'no JSON');
   assert.match((await rest.post('leader?to=me', undefined, 400)).detail, 'to is "me"');

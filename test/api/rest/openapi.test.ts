@@ -1,4 +1,4 @@
-/** The OpenAPI document: valid, and about the routes that the door answers, no more and no less. */
+/** Tests that the OpenAPI document is valid and describes exactly the routes that the door serves. */
 import { Validator } from '@seriousme/openapi-schema-validator';
 import * as assert from 'uvu/assert';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
@@ -21,7 +21,7 @@ test('the document is valid OpenAPI 3.1', async () => {
   const { valid, errors } = await validator.validate(document);
   assert.ok(valid, JSON.stringify(errors));
   assert.is(validator.version, '3.1');
-  // Every reference leads somewhere.
+  // Every schema reference resolves.
   const text = JSON.stringify(document);
   for (const [, name] of text.matchAll(/"#\/components\/schemas\/(\w+)"/g))
     assert.ok(name! in document.components.schemas, name);
@@ -33,7 +33,7 @@ test('every path answers the methods that the document has for it, and no other'
   for (const [template, operations] of Object.entries(paths)) {
     const path = template.replace('/v1/', '').replace(/\{\w+\}/g, '0');
     const described = METHODS.filter((method) => method.toLowerCase() in (operations as object));
-    // No route has it: the door names those that it has.
+    // No route supports PATCH, so the door lists the supported methods in `Allow`.
     const refused = await rest.ask(path, { method: 'PATCH' });
     const allowed = refused.headers.get('allow')?.split(', ').sort();
     assert.equal([refused.status, allowed], [405, described.sort()], template);

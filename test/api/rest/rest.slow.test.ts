@@ -1,4 +1,4 @@
-/** The REST door as programs use it: with `fetch`, against a node. */
+/** Tests the REST door of a real node with `fetch`. */
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/connect.ts';
@@ -80,7 +80,7 @@ test('a range comes in pages of one revision, forwards and backwards', async () 
       const more = cursor === undefined ? '' : `&cursor=${cursor}`;
       const page = await json(`kv?${query}&limit=3${more}`);
       keys.push(...page.entries.map(({ key, value }: { key: string; value?: string }) => `${key}=${value}`));
-      // Nothing of this shows in the pages that follow.
+      // This write must not appear in later pages.
       await json('kv/list/e', { method: 'PUT', body: 'late' });
       cursor = page.cursor;
     } while (cursor !== undefined);
@@ -249,7 +249,7 @@ test('who may not do something is told so; a token spares the password', async (
   await post('locks/a', {}, 401);
   const { lease } = await post('locks/a', known, 200);
   await json(`locks/a?lease=${lease}`, { method: 'DELETE' }, 401);
-  // A session is its owner's alone.
+  // Only the owner of a session can use it.
   const { session } = await post('sessions', known, 200);
   const write = (key: string, headers: Record<string, string>, status: number) =>
     json(

@@ -1,4 +1,4 @@
-/** Requests to the REST door of a node, as tests write them. */
+/** A small test client for a node's REST door. */
 import * as assert from 'uvu/assert';
 
 export class RestClient {
@@ -14,7 +14,7 @@ export class RestClient {
     return fetch(`http://${this.#address}/v1/${path}`, options);
   }
 
-  /** The answer, which must have this status. */
+  /** Sends a request, asserts the response status and returns the parsed body. */
   async json(path: string, options: RequestInit = {}, status = 200) {
     const response = await this.ask(path, options);
     const text = await response.text();

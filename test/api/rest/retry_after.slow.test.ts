@@ -1,4 +1,4 @@
-/** Answers that ask for patience say for how long: `Retry-After`. */
+/** Tests the `Retry-After` header of retryable error responses. */
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/observability/logger.ts';
 import { startServer } from '../../../src/server.ts';
@@ -27,7 +27,7 @@ test('a client that asks too often', async () => {
 });
 
 test('a node without a leader', async () => {
-  // The other founder never comes.
+  // The other initial member never starts.
   const members = [1, 2].map((id) => ({
     id,
     peerAddress: `127.0.0.1:${id}`,

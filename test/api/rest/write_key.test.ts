@@ -1,4 +1,4 @@
-/** Writes that are repeated with their `Idempotency-Key` are applied once. */
+/** Tests that a write retried with the same `Idempotency-Key` is applied once. */
 import * as assert from 'uvu/assert';
 import { writeIdOf } from '../../../src/service/write_key.ts';
 import { test } from '../../suite.ts';
@@ -16,7 +16,10 @@ test.after(() => one.stop());
 const open = async (): Promise<number> => (await rest.post('sessions')).session;
 const revision = (): number => one.server.service.status().revision;
 
-/** Asks the same again and again; everything else that a client can see must stay as the first request left it. */
+/**
+ * Sends a request several times and asserts that the repeats return the same response and change no visible
+ * state.
+ */
 async function asked(
   path: string,
   options: RequestInit,

@@ -1,4 +1,7 @@
-/** Configuration files as people write and save them: the same result as a clean one, or a message that names the line and the cause. */
+/**
+ * Tests hand-written configuration files. Each must parse like a clean file or fail with the line number and
+ * the cause.
+ */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,7 @@
-/** Settings from options, the environment and a file: which comes first, where each is said to come from, and what is printed can be read again. */
+/**
+ * Tests settings from flags, the environment and a file: their precedence, the reported source of each, and
+ * that printed settings can be read back.
+ */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,7 @@
-/** `kvorum top` in a real terminal: it shows what happens, and leaves the terminal as it was, however it ends. */
+/**
+ * Tests `kvorum top` in a real terminal. It must show cluster changes and restore the terminal however it
+ * exits.
+ */
 // waits: for pictures of a cluster, one after the other
 import { execFile, spawn } from 'node:child_process';
 import { promisify } from 'node:util';
@@ -31,7 +34,7 @@ test.before(async () => {
   nodes.push(await serve({ data: `${directory}/two`, ...places[1]!, args }));
 });
 
-/** `kvorum top` in a terminal of its own, between two looks at the terminal's settings. */
+/** Runs `kvorum top` in its own terminal and captures the terminal settings before and after. */
 class Terminal {
   output = '';
   readonly #child;
@@ -67,7 +70,7 @@ class Terminal {
     this.#child.stdin.write(keys);
   }
 
-  /** Somebody changes the width of the window. */
+  /** Changes the width of the terminal window. */
   async widen(columns: number): Promise<void> {
     const [device = ''] = /\/dev\/pts\/\d+/.exec(this.output) ?? [];
     await promisify(execFile)('stty', ['-F', device, 'cols', String(columns)]);
@@ -77,7 +80,7 @@ class Terminal {
     return Number(/pid (\d+)/.exec(this.output)?.[1]);
   }
 
-  /** The exit status of `kvorum top`, once the terminal was found to be as before. */
+  /** Asserts that `kvorum top` restored the terminal, and returns its exit status. */
   async status(): Promise<number> {
     await this.ended;
     const settings = this.output.split(/\r?\n/).filter((line) => /^[0-9a-f]+(:[0-9a-f]+){10,}$/.test(line));
@@ -93,7 +96,7 @@ test('keys and signals end it, and the terminal is as before', async () => {
   for (const terminal of terminals) await terminal.shows(/1 {2}leader {3}ok[\s\S]* 2 {2}learner {2}ok/);
   await terminals[0].widen(160);
   await terminals[0].shows(/version {2}clients/);
-  // Nobody could wake it here: it goes on.
+  // No shell could resume the process here, so it keeps running after Ctrl-Z.
   const pictures = terminals[1].output.split(ENTERED).length;
   terminals[1].type('\x1a');
   await eventually('the screen to come back', () =>

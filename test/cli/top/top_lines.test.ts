@@ -1,4 +1,4 @@
-/** What `kvorum top` shows of a cluster, in windows of every size, whatever the nodes say. */
+/** Tests how `kvorum top` renders a cluster, for any window size and node status. */
 import * as assert from 'uvu/assert';
 import { type ClusterSample, viewOf } from '../../../src/cli/top/cluster_sample.ts';
 import { escapeInvisible, truncateTo, widthOf } from '../../../src/cli/top/text_width.ts';
@@ -52,7 +52,7 @@ const now: ClusterSample = {
       ...{ role: 'leader', uptimeMs: 62_000, metrics: { ...busy(124_100, 1_003), ...conditions } },
       alarms: [{ type: 'nospace', member: 2, byNode: true }],
     }),
-    // Started anew: what it counted before is gone.
+    // Node 2 has restarted, which reset its counters.
     node(2, { uptimeMs: 1_000, pid: 9, appliedIndex: 480, health: 'NO_SPACE', metrics: busy(60, 20) }),
     node(4, { role: 'learner', version: '0.1.0' }),
   ],

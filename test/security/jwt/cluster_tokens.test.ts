@@ -1,4 +1,4 @@
-/** Tokens in etcd's form: which are accepted, which keys fit, and how keys are replaced. */
+/** Tests JWTs in etcd's format: token validation, key validation and key rotation. */
 import { generateKeyPairSync } from 'node:crypto';
 import { chmodSync, rmSync } from 'node:fs';
 import * as assert from 'uvu/assert';
@@ -30,7 +30,7 @@ async function open(token: string, time = new TestTime(), logger = new RecordedL
   return tokens;
 }
 
-/** Of an error that is expected. */
+/** Returns the code and message of an expected error. */
 async function failure(run: Promise<unknown>): Promise<string> {
   try {
     await run;
@@ -154,7 +154,7 @@ test('a signing key is replaced while tokens of both are in use', async () => {
   await reread(3);
   assert.match(await failure(tokens.check(before.token)), 'its signature is wrong');
 
-  // What does not fit changes nothing, and is said once.
+  // A failed reload keeps the current keys and logs one warning.
   rmSync(pubFile);
   await reread(4);
   for (let i = 0; i < 5; i++) await time.pass(1_000);

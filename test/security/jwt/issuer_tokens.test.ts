@@ -1,4 +1,7 @@
-/** Tokens of an outside issuer: what they must say, and its keys over HTTP while it changes them, is down, and comes back. */
+/**
+ * Tests tokens of an external issuer: required claims, and key fetching over HTTP during rotation, an outage
+ * and recovery.
+ */
 import * as assert from 'uvu/assert';
 import { type ConfigInput, parseConfig } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
@@ -40,7 +43,7 @@ const tokenOf = (claims: Readonly<Record<string, unknown>>, keys: KeyPair, kid?:
     kid === undefined ? {} : { kid },
   );
 
-/** Who a token names, or why it is refused. */
+/** Returns the token's user, or the error if the token is rejected. */
 async function said(tokens: JwtTokens, token: string | Promise<string>): Promise<string> {
   try {
     return (await tokens.check(await token)).user;
@@ -106,7 +109,7 @@ test('an issuer that is down, comes back, and changes its key', async () => {
   assert.is(await said(tokens, early), 'ann');
   assert.is(issuer.fetched, 1);
 
-  // A new key is fetched for all who need it at once, after the pause between two fetches.
+  // Concurrent checks share one fetch of the new key, which waits for the minimum interval between fetches.
   issuer.keys = await keySet({ a: first, b: second });
   const late = await tokenOf({}, second, 'b');
   const answers = Promise.all([said(tokens, late), said(tokens, tokenOf({}, first, 'unknown'))]);

@@ -1,4 +1,4 @@
-/** Keys and tokens for tests: files in a directory of the test's, and an issuer of its own on loopback. */
+/** JWT fixtures: keys, tokens, key files in a test directory, and a mock issuer on loopback. */
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
@@ -17,7 +17,7 @@ export const publicPem = ({ publicKey }: KeyPair): string =>
 export const privatePem = ({ privateKey }: KeyPair): string =>
   privateKey.export({ type: 'pkcs8', format: 'pem' }).toString();
 
-/** Writes a file that nobody else may read, and gives its path. */
+/** Writes a file that only its owner can read, and returns its path. */
 export function file(directory: string, name: string, text: string): string {
   const path = `${directory}/${name}`;
   writeFileSync(path, text, { mode: 0o600 });
@@ -32,7 +32,7 @@ export function signed(
   return new SignJWT(claims).setProtectedHeader({ alg: 'ES256', ...header }).sign(privateKey);
 }
 
-/** Signed by nobody. */
+/** Returns a token with `alg: none` and no signature. */
 export function unsigned(claims: JWTPayload): string {
   const part = (value: object): string => Buffer.from(JSON.stringify(value)).toString('base64url');
   return `${part({ alg: 'none' })}.${part(claims)}.`;
@@ -46,7 +46,7 @@ export async function keySet(keys: Readonly<Record<string, KeyPair>>): Promise<{
   return { keys: await Promise.all(jwks) };
 }
 
-/** An identity provider: its keys over HTTP on loopback. */
+/** A mock identity provider that serves its JWKS over HTTP on loopback. */
 export class Issuer {
   keys: object = { keys: [] };
   fetched = 0;
@@ -57,7 +57,7 @@ export class Issuer {
     return `http://127.0.0.1:${this.#port}/jwks.json`;
   }
 
-  /** On the same port as before. */
+  /** Starts listening. A restart reuses the previous port. */
   async start(): Promise<void> {
     const server = createServer((_request, response) => {
       this.fetched++;

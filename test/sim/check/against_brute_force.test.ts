@@ -1,4 +1,4 @@
-/** The checker against the plainest one there is, on thousands of small histories that nobody chose. */
+/** Compares the linearizability checker with a brute-force checker on thousands of small random histories. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/history/linearizability.ts';
@@ -16,7 +16,7 @@ const KINDS: Readonly<Record<string, readonly string[]>> = {
   kv: ['get', 'put', 'delete', 'cas', 'read', 'write'],
 };
 
-/** Up to seven operations with answers out of thin air, some without an end, some failed. */
+/** Generates up to seven operations with random results. Some fail and some never complete. */
 function wild(random: () => number, fs: readonly string[], values: number): HistoryEvent[] {
   const whole = (below: number): number => Math.floor(random() * below);
   const value = (): JsonValue => (random() < 0.15 ? null : whole(values));
@@ -54,7 +54,7 @@ function agree(operations: readonly Operation[], model: Model, seen: { yes: numb
   const text = (): string => JSON.stringify(operations, undefined, 1);
   const result = checkHistory(operations, { model });
   assert.is(result.verdict, expected, text());
-  // The same machine, of which the checker knows nothing but its steps.
+  // Check again with only the model's step function, without the register-specific shortcuts.
   const { register: _, ...plain } = model;
   assert.is(checkHistory(operations, { model: plain }).verdict, expected, `as steps: ${text()}`);
   if (result.violation === undefined) return;

@@ -1,4 +1,4 @@
-/** All checkers over one run, for tests. */
+/** Runs all checkers on one history, for tests. */
 import { ClockBounds } from '../../../src/history/events/clock_bounds.ts';
 import { EventHistory } from '../../../src/history/events/event_history.ts';
 import type { Violation } from '../../../src/history/events/observations.ts';

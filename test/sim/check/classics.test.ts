@@ -1,4 +1,4 @@
-/** Histories by hand: what every checker must accept, and the mistakes that stores have really made. */
+/** Hand-written histories: valid ones that every checker must accept, and anomalies seen in real stores. */
 
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/history/linearizability.ts';
@@ -9,7 +9,10 @@ import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { simulate } from './histories.ts';
 
-/** `0 write 1` begins, `0 ok`, `0 ok 3` (a read that gave 3), `0 fail`, `0 info`; values are JSON without spaces. */
+/**
+ * Parses one event per line. `0 write 1` invokes an operation. `0 ok`, `0 ok 3` (a read that returned 3), `0
+ * fail` and `0 info` complete it. Values are JSON without spaces.
+ */
 function events(...lines: readonly string[]): HistoryEvent[] {
   return lines.map((line) => {
     const [who = '', what = '', text, more] = line.split(' ');

@@ -1,11 +1,15 @@
 /**
- * Histories for the tests of the checkers: at random, out of a correct store, and by hand; and the slowest and plainest checker there is, to compare with.
+ * Generates histories for the checker tests: random, from a correct store, or hand-written. Also provides a
+ * brute-force reference checker.
  */
 import type { HistoryEvent, Operation } from '../../../src/history/model/history.ts';
 import type { JsonValue } from '../../../src/history/model/json_value.ts';
 import type { Model } from '../../../src/history/model/models.ts';
 
-/** Tries every order of every choice of operations: no memory, no shortcuts. For up to eight operations or so. */
+/**
+ * Tries every order of every subset of the operations, without memoisation or shortcuts. Practical for up to
+ * about eight operations.
+ */
 export function bruteForce(operations: readonly Operation[], model: Model): boolean {
   const happened = operations.filter(({ outcome }) => outcome !== 'fail');
   const isRead = (operation: Operation): boolean => ['read', 'get'].includes(operation.f);
@@ -32,28 +36,33 @@ export interface Simulated {
   readonly operations: number;
   readonly processes: number;
   readonly keys: number;
-  /** Values are drawn from so many; 0: each write has its own. */
+  /** Number of distinct values. 0 means that each write has a unique value. */
   readonly values: number;
-  /** Shares of writes, compare-and-sets and deletes; the rest reads. */
+  /** Fractions of writes, compare-and-sets and deletes. The remaining operations are reads. */
   readonly writes: number;
   readonly cas: number;
   readonly deletes?: number;
-  /** How many operations end without an answer, at most. */
+  /** Maximum number of operations with an unknown outcome. */
   readonly unknown?: number;
-  /** Whether a comparison that does not hold ends `ok` with succeeded: false; else it ends `fail`. */
+  /**
+   * If true, a failed comparison completes as `ok` with `succeeded: false`. Otherwise it completes as `fail`.
+   */
   readonly tellsOfComparisons?: boolean;
-  /** Every answer is wrong with this chance: another value, in a random place. */
+  /** Probability that a read returns a random value instead of the correct one. */
   readonly lies?: number;
 }
 
 interface Doing {
   readonly event: HistoryEvent;
-  /** undefined: has not taken effect. */
+  /** Undefined until the operation takes effect. */
   answer?: HistoryEvent | undefined;
   lost: boolean;
 }
 
-/** What clients of a correct store see: each operation takes effect at one moment between its beginning and its end. */
+/**
+ * Generates the client history of a correct store. Each operation takes effect atomically between its
+ * invocation and its completion.
+ */
 export function simulate(plan: Simulated, random: () => number): HistoryEvent[] {
   const events: HistoryEvent[] = [];
   const state = new Map<string, JsonValue>();
@@ -112,9 +121,9 @@ export function simulate(plan: Simulated, random: () => number): HistoryEvent[] 
     doing.delete(process);
     if (one.lost) {
       events.push({ process, type: 'info', f: one.event.f });
-      // As after a crash: a new client takes the place of the old one.
+      // A new client replaces the old one, as after a crash.
       idle.push(nextProcess++);
-      // It may take effect late, or never.
+      // The operation may take effect later, or never.
       if (one.answer === undefined && random() < 0.6) late.push(one);
       return;
     }

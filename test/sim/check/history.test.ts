@@ -1,4 +1,4 @@
-/** Reading histories: what is taken, and what a person is told about what is not. */
+/** Tests history parsing: accepted input, and the error messages for invalid input. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -7,7 +7,7 @@ import { parseHistory } from '../../../src/history/model/history.ts';
 import { detectModel } from '../../../src/history/model/models.ts';
 import { test } from '../../suite.ts';
 
-/** What is said about a history that can't be read; the model is checked too. */
+/** Returns the error message for an invalid history or model. */
 function problem(model: string | undefined, ...lines: readonly string[]): string {
   try {
     checkHistory(parseHistory(lines.join('\n')), { model });

@@ -1,4 +1,4 @@
-/** Lives that end early or late, under right and wrong clocks. */
+/** Tests the detection of TTLs that expire early or late, with accurate and skewed clocks. */
 
 import * as assert from 'uvu/assert';
 import { ClockBounds } from '../../../src/history/events/clock_bounds.ts';

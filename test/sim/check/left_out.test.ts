@@ -1,4 +1,7 @@
-/** What shrinking leaves out must never make a linearizable history into one that is not: else it would show a violation where there is none. */
+/**
+ * Tests that shrinking never makes a linearizable history non-linearizable, which would report a false
+ * violation.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/history/linearizability.ts';
@@ -15,7 +18,7 @@ import { bruteForce, type Simulated, simulate } from './histories.ts';
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 300);
 const register = KV.register!;
 
-/** What a correct store did; only what matters. */
+/** Returns a correct store's history, without irrelevant operations. */
 function sound(seed: number, values: number): Operation[] {
   const plan: Simulated = {
     operations: 9,

@@ -1,8 +1,10 @@
 /**
- * A store without faults, in a few lines: makes random histories that every checker must accept, for tests to accept and then to spoil.
+ * A minimal fault-free store. It generates random histories that every checker must accept, and into which
+ * tests inject anomalies.
  *
- * Clients overlap in time; an operation takes effect at a moment between its call and its answer; some answers get lost (info), and then the operation happened or not; keys with a time
- * to live expire by a clock that is right; watchers begin at any revision and are cut into random batches of whole revisions.
+ * Clients run concurrently. An operation takes effect between its call and its response. Some responses are
+ * lost (`info`), and the operation then may or may not have been applied. Keys with a TTL expire by an
+ * accurate clock. Watchers start at any revision and receive random batches of whole revisions.
  */
 import type {
   BatchSeen,
@@ -52,7 +54,8 @@ class Maker {
 
   next(): void {
     const client = this.int(CLIENTS);
-    // The moment of effect grows from operation to operation; the call came before it and the answer comes after.
+    // Each operation's linearization point is later than the previous one, and lies between its call and its
+    // response.
     this.nowMs += 1 + this.int(20);
     const invokedMs = Math.max(this.freeAt[client]!, this.nowMs - this.int(60));
     if (invokedMs >= this.nowMs) this.nowMs = invokedMs + 1;
@@ -77,7 +80,7 @@ class Maker {
     this.operations.push(record);
   }
 
-  /** Removes what is due. */
+  /** Removes expired keys. */
   expire(nowMs: number): void {
     const due = [...this.live].filter(([, { expiresAtMs }]) => expiresAtMs !== 0 && expiresAtMs <= nowMs);
     due.sort(([, a], [, b]) => a.expiresAtMs - b.expiresAtMs);
@@ -221,7 +224,7 @@ class Maker {
     this.eventTimes.set(this.revision, atMs);
   }
 
-  /** A revision without events was none. */
+  /** Completes the current revision, or rolls it back if it has no events. */
   private end(): void {
     if (this.events.at(-1)?.revision === this.revision) this.past[this.revision] = new Map(this.live);
     else this.revision--;

@@ -1,4 +1,7 @@
-/** Random correct runs are accepted by every checker, and the same runs spoilt in one place are refused by the checker whose matter it is. */
+/**
+ * Tests that all checkers accept random correct runs, and that the responsible checker detects a single
+ * injected anomaly.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { OperationRecord } from '../../../src/history/events/observations.ts';
@@ -29,7 +32,7 @@ test('correct runs are accepted without a watcher of everything', () => {
   );
 });
 
-/** A mistake: spoils a run, or gives false when the run has no place for it. */
+/** Injects an anomaly into a run. Returns false if the run has no suitable place for it. */
 type Mistake = (run: PerfectRun, draw: () => number) => boolean;
 
 function anyOf<T>(list: readonly T[], draw: () => number): T | undefined {
@@ -55,7 +58,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
         draw,
       )!;
       const event = batch.events.splice(Math.floor(draw() * batch.events.length), 1)[0]!;
-      // Known from elsewhere only if somebody was told of it.
+      // The loss is detectable only if a client saw the write in a response.
       return run.operations.some(
         ({ outcome, revision, results }) =>
           (outcome === 'ok' && revision === event.revision && results.some(({ type }) => type === 'put')) ||
@@ -150,7 +153,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
       const victim = anyOf(puts, draw);
       const other = puts.find(({ id }) => victim !== undefined && id > victim.id + 3);
       if (victim === undefined || other === undefined) return false;
-      // The other's revision shows the first one's value again, as all watchers tell.
+      // Make the watchers report the victim's value again at the other operation's revision.
       run.operations.splice(run.operations.indexOf(other), 1);
       return respell(run, other, victim);
     },
@@ -281,14 +284,14 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
       const remove = anyOf(answered(run, ['delete']), draw);
       const [result] = remove?.results ?? [];
       if (remove === undefined || result?.type !== 'delete') return false;
-      // The other way round it could be true: the key might have expired right before.
+      // Changing 1 to 0 could be valid, because the key might have just expired.
       return result.deleted === 0 && change(run, remove, { results: [{ type: 'delete', deleted: 1 }] });
     },
   },
   'a key expires early': {
     checks: ['lease', 'revision', 'watch'],
     make: (run) => {
-      // As if the time to live had been longer.
+      // Simulate early expiry by increasing the recorded TTL.
       const put = answered(run, ['put']).find((operation) => {
         const step = operation.steps[0]!;
         if (step.type !== 'put' || step.ttlMs === 0) return false;
@@ -306,7 +309,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
       const step = put?.steps[0];
       if (put === undefined || step?.type !== 'put') return false;
       for (const operation of run.operations) {
-        // Nobody was shown when it would end.
+        // Clear the read results, which reveal the real expiry time.
         operation.results = operation.results.map((result) => {
           if (result.type !== 'get' && result.type !== 'scan') return result;
           return result.type === 'get' ? { type: 'get', entry: undefined } : { type: 'scan', entries: [] };
@@ -331,7 +334,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   },
 };
 
-/** Makes every watcher tell that `other`'s revision wrote `victim`'s key and value. */
+/** Rewrites the watch events so that `other`'s revision appears to write `victim`'s key and value. */
 function respell(run: PerfectRun, other: OperationRecord, victim: OperationRecord): boolean {
   const step = victim.steps[0]!;
   if (step.type !== 'put') return false;

@@ -1,7 +1,8 @@
 /**
- * How long histories take: 100,000 operations on 50 keys, and thousands of contended operations on one key, right and wrong at the very end.
+ * Tests checker speed with 100,000 operations on 50 keys, and with thousands of contended operations on one
+ * key. Each history is checked both intact and with a violation at the end.
  *
- * KVORUM_CHECK_LIMIT_MS is what each may take of this process's own time (other processes do not count).
+ * KVORUM_CHECK_LIMIT_MS limits the CPU time of each check, so other processes do not affect the result.
  */
 
 import * as assert from 'uvu/assert';
@@ -11,18 +12,18 @@ import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { type Simulated, simulate } from './histories.ts';
 
-/** On one key: their time grows faster than their number. */
+/** Number of operations on a single key. Checking time grows superlinearly with it. */
 const CONTENDED = process.env['KVORUM_FULL'] === '1' ? 3_000 : 1_500;
 const LIMIT_MS = Number(process.env['KVORUM_CHECK_LIMIT_MS'] ?? 30_000);
 
 function check(name: string, plan: Simulated): void {
   const right = simulate(plan, seeded(plan.operations + plan.processes));
-  // The last operations of all, on the last key: what was there before is written over, and read all the same.
+  // Append stale reads on the last key: overwrite its value, then read the old one.
   const key = `k${plan.keys - 1}`;
   const stale = right.findLast((one) => one.key === key && one.f === 'write' && one.type === 'ok')?.value;
   const alone = { process: 'last', key };
   const wrong = [...right];
-  // More often than operations of unknown outcome could explain.
+  // Repeat more often than operations with an unknown outcome could explain.
   for (let round = 0; round < 10; round++)
     wrong.push(
       { ...alone, type: 'invoke', f: 'write', value: 'last' },

@@ -1,4 +1,7 @@
-/** Transactions: against brute force on small histories that nobody chose, against a store that is correct, and the anomalies that have names. */
+/**
+ * Tests the transaction checker against brute force on small random histories, on a correct store's
+ * histories, and on named anomalies.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/history/linearizability.ts';
@@ -19,7 +22,7 @@ interface Plan {
   readonly transactions: number;
   readonly processes: number;
   readonly keys: number;
-  /** Values of writes; 0: each its own. */
+  /** Number of distinct values. 0 means that each write has a unique value. */
   readonly values: number;
   readonly lies: number;
   readonly unknown: number;
@@ -33,7 +36,7 @@ interface Doing {
   revision?: number;
 }
 
-/** What clients of a correct store see, but for the lies. */
+/** Generates the client history of a correct store, except for the wrong results that `plan.lies` injects. */
 function simulateTxns(plan: Plan, random: () => number): HistoryEvent[] {
   const whole = (below: number): number => Math.floor(random() * below);
   const events: HistoryEvent[] = [];
@@ -128,7 +131,7 @@ test('what a correct store answers is accepted, with and without revisions, also
 });
 
 let lastProcess = 0;
-/** Transactions one after the other, each by a process of its own. */
+/** Returns a history of sequential transactions, each from its own process. */
 function sequence(...values: readonly (readonly Micro[])[]): HistoryEvent[] {
   return values.flatMap((value): HistoryEvent[] => {
     const process = ++lastProcess;
@@ -139,7 +142,7 @@ function sequence(...values: readonly (readonly Micro[])[]): HistoryEvent[] {
   });
 }
 
-/** All begin before any ends. */
+/** Returns a history in which all transactions start before any completes. */
 function together(...values: readonly (readonly Micro[])[]): HistoryEvent[] {
   const events = sequence(...values);
   return [...events.filter(({ type }) => type === 'invoke'), ...events.filter(({ type }) => type === 'ok')];
@@ -248,7 +251,7 @@ test('anomalies of lists have their names', () => {
 
 test('anomalies of registers have their names', () => {
   assert.equal(namesOf(sequence([['w', 1, 1]], [['r', 1, null]])), ['G-single-realtime']);
-  // A lost update: both replace the value that both read.
+  // A lost update: two transactions read the same value and both overwrite it.
   assert.equal(
     namesOf(
       together(
@@ -290,7 +293,7 @@ test('anomalies of registers have their names', () => {
     ['internal'],
   );
   assert.equal(namesOf(together([['w', 2, 1]], [['r', 1, 9]])), ['unwritten-value']);
-  // A read of half a transaction that only a search finds: values are not distinct.
+  // A read sees half of a transaction. Values are not unique, so only a search detects it.
   const torn = sequence(
     [
       ['w', 1, 1],

@@ -1,4 +1,4 @@
-/** Watches by hand: gaps, seams, ends. */
+/** Tests the watch checker on hand-written streams: gaps, resumption and termination. */
 
 import * as assert from 'uvu/assert';
 import { EventHistory } from '../../../src/history/events/event_history.ts';
@@ -12,7 +12,7 @@ function event(revision: number, key: string): EventSeen {
   return { revision, key, type: 'delete', value: '', createRevision: 0, version: 0 };
 }
 
-/** What really happened: a delete of `a` at 2, of `a` and `b` at 3, of `c` at 5, of `a` at 8. */
+/** The actual events: deletes of `a` at revision 2, `a` and `b` at 3, `c` at 5, and `a` at 8. */
 const HAPPENED = [event(2, 'a'), event(3, 'a'), event(3, 'b'), event(5, 'c'), event(8, 'a')];
 
 function watcher(batches: readonly Batch[], changes: Partial<WatcherRecord> = {}): WatcherRecord {
@@ -62,7 +62,7 @@ test('a gap is refused, also one that only progress has passed', () => {
     /a at revision 3 is missing/,
   );
   assert.match(found(watcher([[2, [2, 'a']], [4]]))[0] ?? '', /at revision 3 is missing/);
-  // A part of a revision is not the revision.
+  // Delivering only some events of a revision is a violation.
   assert.match(
     found(
       watcher([
@@ -176,7 +176,7 @@ test('a watch that goes on behind what was compacted, instead of ending, has los
     ).join(),
     /a at revision 3 is missing.*b at revision 3 is missing/,
   );
-  // Progress alone passes over it, too.
+  // A progress notification that skips the revision is also a violation.
   assert.match(found(watcher([[2, [2, 'a']], [7]])).join(), /b at revision 3 is missing/);
   const ended = { atMs: 900, how: 'error', code: 'COMPACTED', compactRevision: 6 } as const;
   assert.equal(found(watcher([[2, [2, 'a']]], { ended })), []);

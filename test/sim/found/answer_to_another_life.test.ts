@@ -1,6 +1,7 @@
 /**
- * A node that was killed and came back took the answer to a request of its life before for the answer to one of its own: ids of requests between nodes began at 1
- * in every life, and the transport delivers by peer. Clients of a follower were given each other's results.
+ * Regression test: a restarted node matched a response meant for its previous incarnation to a new request.
+ * Peer request ids started at 1 after every restart, and the transport routes only by peer. As a result, a
+ * follower's clients received each other's results.
  */
 
 import * as assert from 'uvu/assert';
@@ -10,7 +11,7 @@ import { FRAME_RESPONSE, PEER_STATUS } from '../../../src/wire/peer_codec.ts';
 import type { Transport } from '../../../transports/transport.ts';
 import { test } from '../../suite.ts';
 
-/** A transport that keeps what is sent. */
+/** Returns a transport that records the frames sent. */
 function keeping(sent: Uint8Array[]): Transport {
   return {
     start: async () => 'nowhere',
@@ -42,7 +43,7 @@ test('an answer to the life before does not answer a request of this life', asyn
   const asked: Uint8Array[] = [];
   const before = new PeerRpc(keeping(asked), nowMs, new SeededRandom('first life'), never);
   void before.call(2, PEER_STATUS, Uint8Array.of(1), 1_000).catch(() => undefined);
-  // The other node is slow: it answers when the node that asked has been killed and is back.
+  // The peer is slow and responds only after the requesting node has restarted.
   const answers: Uint8Array[] = [];
   const other = new PeerRpc(keeping(answers), nowMs, new SeededRandom('other node'), async () =>
     Uint8Array.of(111),

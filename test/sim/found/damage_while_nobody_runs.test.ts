@@ -1,6 +1,7 @@
 /**
- * Found by seed 22410, a mistake of the simulator's: which disks may be damaged was asked of the nodes that run. While all of them were down two of three logs were damaged, more than any
- * consensus can bear, and the cluster never came back.
+ * Regression test for a simulator bug (seed 22410). The simulator consulted only running nodes to decide
+ * which disks it may damage. With all nodes down it damaged two of three logs, which no consensus protocol
+ * tolerates, and the cluster never recovered.
  */
 
 import * as assert from 'uvu/assert';

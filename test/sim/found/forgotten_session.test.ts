@@ -1,6 +1,7 @@
 /**
- * A client whose session the nodes had forgotten got SESSION_EXPIRED for every write from then on: the refusal came as a result, and only a thrown one made the store open another session.
- * For the same reason a write whose first attempt may have been applied was reported as certainly not applied.
+ * Regression test: after its session was evicted, a client got SESSION_EXPIRED for every write. The rejection
+ * arrived as a result, but only a thrown error made the client open a new session. For the same reason, a
+ * write whose first attempt may have been applied was reported as not applied.
  */
 
 import * as assert from 'uvu/assert';
@@ -37,7 +38,7 @@ test('a write that may have been applied before its session was forgotten says s
     const a = world.client('a').store;
     const b = world.client('b').store;
     await a.put('k', '1');
-    // The answer does not come through; meanwhile the session is idle for long enough to make room for another.
+    // Block the response until the session has been idle long enough for another session to evict it.
     world.setClientLink('a', 1, 'from', { blocked: true });
     const outcome = a.put('k', '2', { timeoutMs: 10_000 }).then(
       () => undefined,

@@ -1,6 +1,7 @@
 /**
- * Found by seed 36 (disks that cannot be read): a command met damage in the middle of being applied, when the state machine already showed the command's revision. Watchers, of whom nobody
- * had been told of that revision, went on behind it once the store had been fetched from another node, and never heard of it.
+ * Regression test (seed 36, unreadable disks). A command hit corruption during apply, after the state machine
+ * had advanced to its revision but before watchers were notified. After the repair from a peer, the watchers
+ * resumed past that revision and missed its events.
  */
 
 import * as assert from 'uvu/assert';
@@ -60,20 +61,20 @@ for (const [name, command] of [
       if (!isCorruptionError(error)) throw error;
     }
     assert.is(machine.revision, before);
-    // Progress in the meantime tells of nothing that has not been given.
+    // A progress notification must not report a revision whose events are undelivered.
     hub.progress(id);
     assert.equal(told, [
       [before, 1],
       [before, 0],
     ]);
-    // A snapshot of another node takes the place of all: what is missing is read from it, beginning with the revision that was being applied.
+    // Restore a peer's snapshot. The watcher must catch up from the partly applied revision.
     hub.markAllLagging();
     machine.restore({ ...machine.captureState(), revision: before + 5 });
     assert.equal(
       hub.lagging().map(({ fromRevision }) => fromRevision),
       [before + 1],
     );
-    // Nothing of the half-applied command is left to be told with the next one.
+    // No events of the partly applied command may leak into the next command's notification.
     engine.damaged = false;
     hub.catchUp(id, before + 5, []);
     told.length = 0;

@@ -1,7 +1,8 @@
 /**
- * Found by seed 1034 (five nodes; one was lost and replaced while another was down, and the newcomer came to lead): the one that came back had never heard of its leader and
- * had no address to answer to. Its answers were dropped, so the leader never learned what it lacked, and it stayed behind for ever. With one more node down there was
- * no quorum, although a majority ran and could talk.
+ * Regression test (seed 1034, five nodes). While one node was down, another was replaced and the new member
+ * became leader. The returning node had no address for that leader, so its responses were dropped and it
+ * never caught up. With one more node down the cluster lost its quorum, although a majority was running and
+ * connected.
  */
 
 import * as assert from 'uvu/assert';
@@ -29,7 +30,7 @@ test('a node that was away while its present leader joined catches up, and count
     const node = await world.startNode(away);
     const reached = world.leader()!.node!.service.status().commitIndex;
     await world.until(() => node.service.status().appliedIndex >= reached, 'it catches up', 5_000);
-    // Three of four voters run now only with the one that was away.
+    // After this crash, the quorum of three out of four voters needs the returning node.
     const other = world.running().find(({ id }) => id !== away && id !== joined)!.id;
     world.crash(other, 'all');
     await store.put('c', '3', { timeoutMs: 5_000 });

@@ -1,6 +1,8 @@
 /**
- * Found by seed 67: on a machine whose tree was lost already, the newest file of the log was taken, too. No node can tell that by itself, and no damage of that kind is to be done; but the damage that was
- * there before was taken for the sign that the new one can be told. The node then lacked entries that it had acknowledged, and its leader, sure of them, could never send them again.
+ * Regression test for a simulator bug (seed 67). The simulator deleted the newest log file of a node that had
+ * already lost its tree. A node cannot detect that loss, so the simulator must not inject it, but it mistook
+ * the existing damage for proof that the loss was detectable. The node then lacked acknowledged entries,
+ * which the leader never resent.
  */
 
 import * as assert from 'uvu/assert';
@@ -18,7 +20,7 @@ test('a file of the log is taken only where its loss shows by itself, though the
   await world.run(async () => {
     await world.start();
     const { store } = world.client('writer');
-    // Slowly enough for the front of the log to be cut off, which the tree holds.
+    // Write slowly, so that the node has time to truncate the log prefix that the tree holds.
     for (let i = 0; i < 300; i++) {
       await store.put(`key-${i}`, 'x'.repeat(3_000));
       await world.sleep(10);

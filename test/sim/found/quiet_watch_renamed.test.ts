@@ -1,6 +1,8 @@
 /**
- * Found by seed 31 (users whose passwords are changed, long lulls): a watch that was told nothing for a while, and whose user's password was changed ten times meanwhile, ended with
- * UNAUTHENTICATED; and by seeds 91, 166 and 199, where they were changed in quick succession. Each change ends the stream once, which the client mends by naming itself anew; it counted these together with every other end since the last event, and gave up.
+ * Regression test: an idle watch failed with UNAUTHENTICATED after ten changes of its user's password. Seed
+ * 31 found it with long idle periods, and seeds 91, 166 and 199 with rapid changes. Each change ends the
+ * stream, and the client reauthenticates. The client counted these with all other stream failures since the
+ * last event, and gave up.
  */
 
 import * as assert from 'uvu/assert';
@@ -9,9 +11,9 @@ import { World } from '../../../src/sim.ts';
 import { test } from '../../suite.ts';
 
 for (const [changes, pauseMs] of [
-  // So long that the watch is named anew before the next one.
+  // Long enough for the watch to reauthenticate before the next change.
   [15, 5_000],
-  // So short that another node would have to be told the name as well, had it been turned to.
+  // Short enough that failing over to another node would require reauthentication there too.
   [80, 150],
 ] as const) {
   test(`a quiet watch goes on though the password of its user is changed every ${pauseMs} ms`, () =>

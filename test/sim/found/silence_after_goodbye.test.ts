@@ -1,6 +1,7 @@
 /**
- * Found by seed 3: a node that was stopped said goodbye to its clients, and lost power before it had answered what it still owed. Connections were no longer looked after once the
- * node had said goodbye, so that those calls waited for ever, whatever their time limit.
+ * Regression test (seed 3). A stopping node sent its clients a goodbye, then lost power with calls still
+ * pending. Clients stopped monitoring a connection after a goodbye, so those calls hung forever despite their
+ * timeouts.
  */
 
 import * as assert from 'uvu/assert';
@@ -8,7 +9,10 @@ import { KvError } from '../../../src/errors.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
-/** A write under way on a leader without followers, which says goodbye and then falls silent. Gives how the write fails, if it does. */
+/**
+ * Starts a write on an isolated leader, which sends a goodbye and then stops responding. Returns the write's
+ * error, if any.
+ */
 async function writeToALeaderThatLeaves(world: World, afterwards: () => Promise<void>): Promise<unknown> {
   await world.start();
   const leader = world.leader()!.id;

@@ -1,6 +1,7 @@
 /**
- * Found by seeds 261 and 21083: machines lost their power and were replaced, one after the other. A client whose connections to them were idle noticed nothing for ten seconds, nor did one that
- * could reach a single node, and asked no sooner who the members are. By then all whom it knew were gone, and it waited for ever beside a healthy cluster.
+ * Regression test (seeds 261 and 21083). Nodes lost power and were replaced one by one. A client with idle
+ * connections, or with only one reachable node, did not refresh the member list for ten seconds. By then all
+ * members that it knew were gone, and it hung forever although the cluster was healthy.
  */
 
 import * as assert from 'uvu/assert';
@@ -9,7 +10,7 @@ import { KvError } from '../../../src/errors.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
-/** Takes a node out, switches its machine off, and lets another one join in its place. */
+/** Adds a new member, then removes node `id` and powers it off. */
 async function replace(world: World, id: number): Promise<void> {
   const joined = await world.addMember();
   const votes = (): readonly number[] =>
@@ -17,7 +18,7 @@ async function replace(world: World, id: number): Promise<void> {
   await world.until(() => votes().includes(joined), 'the newcomer has a vote');
   while (votes().includes(id)) {
     await world.removeMember(id).catch((error: unknown) => {
-      // While another change, or the hand-over of leadership, is under way.
+      // Removal fails during another membership change or a leadership transfer. The loop retries.
       if (!(error instanceof KvError)) throw error;
     });
     await world.sleep(20);
@@ -25,14 +26,14 @@ async function replace(world: World, id: number): Promise<void> {
   world.crash(id, 'all');
 }
 
-/** Replaces every founder within the ten seconds between two of the questions that a client asks without a cause. */
+/** Replaces all initial members within the client's ten-second member refresh interval. */
 async function replaceAll(world: World): Promise<void> {
   const beganMs = world.nowMs;
   for (const id of [1, 2, 3]) await replace(world, id);
   assert.ok(world.nowMs - beganMs < 8_000, `it took ${world.nowMs - beganMs} ms`);
 }
 
-/** A world in which a client can reach node 1 alone. */
+/** Runs `body` with a client that can reach only node 1. */
 async function reachingOne(body: (world: World, store: Store) => Promise<void>): Promise<void> {
   const world = new World({ seed: 261, nodes: 3 });
   await world.run(async () => {
@@ -64,7 +65,7 @@ test('an idle client is told of those who take the places of all whom it knows',
 
 test('so is a client that can reach only one of them', () =>
   reachingOne(async (world, store) => {
-    // Last, so that it can say who came before.
+    // Replace node 1 last, so that it can report the new members to the client.
     for (const id of [2, 3]) await replace(world, id);
     await world.sleep(2_000);
     await replace(world, 1);

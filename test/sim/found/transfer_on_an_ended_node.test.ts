@@ -1,6 +1,6 @@
 /**
- * Found by seed 700003: a leader whose disk failed while it handed its leadership over tried the transfer again and again, each time refused at once because the node had ended. Its process
- * did nothing else until the deadline of the call.
+ * Regression test (seed 700003). A leader's disk failed during a leadership transfer. The stopped node
+ * rejected each attempt immediately, so the retries spun and blocked the process until the call's deadline.
  */
 
 import * as assert from 'uvu/assert';

@@ -1,6 +1,6 @@
 /**
- * Found by seed 158 (five nodes, full disks): while the log had no room for what was proposed and was making some, the ready loop asked again in every turn of the event
- * loop, without letting time pass: a busy processor for as long as the disk took.
+ * Regression test (seed 158, five nodes, full disks). While the log allocated space for a proposal, the ready
+ * loop polled on every event loop turn. This kept a CPU busy until the disk finished.
  */
 
 import * as assert from 'uvu/assert';
@@ -13,7 +13,7 @@ test('a leader that waits for room in its log waits, and does not ask without en
     await world.start();
     const { store } = world.client('writer');
     await store.put('first', '');
-    // With so little left, nothing is written before its room is there.
+    // With this little free space, the log allocates space before it writes.
     world.disk(1).memory.capacityBytes = 32 * 1024 * 1024;
     await world.sleep(1_500);
     const before = world.scheduler.events;

@@ -1,4 +1,7 @@
-/** The example of docs/testing_your_app.md, run: the simulator finds what is wrong with the naive lock, and nothing in the fenced one. */
+/**
+ * Runs the example from docs/testing_your_app.md. The simulator must find the bug in the naive lock, and none
+ * in the fenced lock.
+ */
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -11,11 +14,11 @@ import { addFenced, addNaively, type Sleep } from './locks.ts';
 type Add = (store: Store, owner: string, sleep: Sleep) => Promise<unknown>;
 
 interface Counted {
-  /** Additions that were answered with success. */
+  /** Number of acknowledged increments. */
   readonly added: number;
-  /** Those whose outcome their client never learned. */
+  /** Number of increments with an unknown outcome. */
   readonly unknown: number;
-  /** What the store says in the end. */
+  /** The final counter value in the store. */
   readonly stored: number;
 }
 

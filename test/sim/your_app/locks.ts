@@ -1,4 +1,6 @@
-/** Two locks over a store, as an application might write them: one that looks right, and one that is. The example of docs/testing_your_app.md. */
+/**
+ * The example from docs/testing_your_app.md: two application-level locks, one subtly broken and one correct.
+ */
 import type { KeyEntry, Store } from '../../../src/index.ts';
 
 export type Sleep = (ms: number) => Promise<unknown>;
@@ -23,7 +25,10 @@ async function acquire(store: Store, owner: string, sleep: Sleep): Promise<KeyEn
 const numberIn = (value: Uint8Array | undefined): number =>
   value === undefined ? 0 : Number(Buffer.from(value));
 
-/** Adds one to the counter under the lock. Wrong: who works for longer than the lock lives goes on as if it were still held. */
+/**
+ * Increments the counter under the lock. Deliberately broken: a client that outlasts the lock's TTL continues
+ * as if it still held the lock.
+ */
 export async function addNaively(store: Store, owner: string, sleep: Sleep): Promise<void> {
   await acquire(store, owner, sleep);
   const count = numberIn(await store.get(COUNTER));
@@ -32,7 +37,10 @@ export async function addNaively(store: Store, owner: string, sleep: Sleep): Pro
   await store.delete(LOCK);
 }
 
-/** The same with a fencing token: the write holds only while the lock is the one that was taken. False: it was lost meanwhile, nothing was written. */
+/**
+ * Increments the counter with a fencing token, so that the write succeeds only while the client still holds
+ * the lock. Returns false and writes nothing if the lock was lost.
+ */
 export async function addFenced(store: Store, owner: string, sleep: Sleep): Promise<boolean> {
   const { createRevision } = await acquire(store, owner, sleep);
   const count = numberIn(await store.get(COUNTER));

@@ -1,4 +1,6 @@
-/** The segmented log when nothing goes wrong: what it takes in is what it gives back, now and after reopening. */
+/**
+ * Tests the segmented log without faults. Reads must return the appended entries, before and after reopening.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -356,7 +358,7 @@ test('on a real disk: appends in every mode, reopened', async () => {
   }
 });
 
-/** What a log is, without a disk. */
+/** An in-memory reference model of the log. */
 class ModelLog {
   start = 0;
   startTerm = 0;
@@ -418,7 +420,7 @@ test('random appends, truncations, cuts, resets and reopenings agree with a mode
         const disk = new MemoryDisk();
         const model = new ModelLog();
         let log = await openLog(disk, { durability, cacheBytes });
-        // What was cut is never cut again: the committed part of the log is not replaced.
+        // The commit index. Entries up to it may be compacted and are never replaced.
         let fixed = 0;
         for (const each of steps) {
           if (each.type === 'append' || each.type === 'replace') {

@@ -1,4 +1,4 @@
-/** `tryAppendSync`: an entry in the log within the call, from memory that its caller uses again. */
+/** Tests `tryAppendSync`, which appends an entry synchronously from a buffer that the caller reuses. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -10,7 +10,7 @@ import { contents, entries, entry, openLog, settle } from './log_fixture.ts';
 const OPTIONS = { durability: 'os' as const, segmentSizeBytes: 8192, preallocateBytes: 2048 };
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 
-/** The same entries as the fixture's, all in one piece of memory. */
+/** Returns a factory for the fixture's entries that reuses one buffer for all of them. */
 function reusing(): (index: number, term: number, sizeBytes?: number) => Entry {
   const scratch = new Uint8Array(8192);
   return (index, term, sizeBytes = 20) => {
@@ -30,7 +30,7 @@ test('entries of both ways stand in one log, through segments, cuts and a restar
     const size = (i * 37) % 300;
     if (i % 5 === 0) await log.append(undefined, [entry(i, 1, size)], true);
     else if (!log.tryAppendSync(made(i, 1, size))) {
-      // No room for the moment: nothing has happened, and the ordinary way waits for it.
+      // No space is preallocated yet. The log is unchanged, and the asynchronous append waits for space.
       refused++;
       assert.is(log.lastIndex(), i - 1);
       await log.append(undefined, [entry(i, 1, size)], true);
@@ -49,11 +49,11 @@ test('entries of both ways stand in one log, through segments, cuts and a restar
       return `${i}:1:0:${Buffer.from(entry(i, 1, (i * 37) % 300).data).toString('hex')}`;
     }),
   );
-  // Lost by no process: the operating system has it.
+  // A process crash loses nothing, because the data is in the OS page cache.
   disk.crash('none', Math.random);
   const again = await openLog(disk, OPTIONS);
   assert.equal(contents(again), before);
-  // A later leader replaces what was written so.
+  // A later leader overwrites synchronously appended entries.
   await again.append({ term: 2, vote: 1, commit: 0 }, [entry(390, 2)], true);
   assert.is(again.tryAppendSync(made(391, 2)), true);
   assert.equal([again.term(390), again.lastIndex()], [2, 391]);

@@ -1,6 +1,6 @@
 /**
- * The log after power cuts at every operation of the disk: what was acknowledged survives, term and vote never go back, and a log that nobody damaged
- * always opens.
+ * Tests log recovery after a power loss at every disk operation. Acknowledged entries must survive, term and
+ * vote must never regress, and an uncorrupted log must always open.
  */
 
 import * as assert from 'uvu/assert';
@@ -13,18 +13,21 @@ import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { entries, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
-/** What somebody was told, and what was asked for since: the log after a crash must lie between the two. */
+/**
+ * Tracks acknowledged and submitted writes. The recovered log must contain all acknowledged writes, and only
+ * submitted ones.
+ */
 class Witness {
   hardState: HardState = { term: 0, vote: 0, commit: 0 };
   asked: HardState = this.hardState;
-  /** Acknowledged entries by index, and every entry that was ever handed over, as `index:term`. */
+  /** Acknowledged entries by index, and all submitted entries by `index:term`. */
   acknowledged = new Map<number, Entry>();
   handedOver = new Map<string, Entry>();
-  /** The log starts at the latest after this one; a reset that was asked for but not acknowledged may hold or not. */
+  /** The log's first index is at most `start + 1`. An unacknowledged reset may or may not survive a crash. */
   start = 0;
   resetAsked: number | undefined;
   resetDone = 0;
-  /** Entries above it may have been replaced by an append that was not acknowledged. */
+  /** An unacknowledged append may have replaced the entries from this index on. */
   uncertainFrom = Number.POSITIVE_INFINITY;
 
   async append(log: SegmentedLog, hardState: HardState | undefined, added: Entry[]): Promise<void> {
@@ -49,7 +52,7 @@ class Witness {
     const first = log.firstIndex();
     const last = log.lastIndex();
     if (this.resetAsked !== undefined && first === this.resetAsked + 1) {
-      // The reset came through although nobody was told.
+      // The reset became durable although it was not acknowledged.
       this.start = this.resetAsked;
       this.resetDone = this.resetAsked;
       this.resetAsked = undefined;
@@ -73,7 +76,10 @@ class Witness {
   }
 }
 
-/** Appends, truncations, rolls, cuts, an idle mark and a reset; ends early when the disk goes down. */
+/**
+ * Runs appends, suffix and prefix truncations, segment rolls, an idle mark and a reset. Stops early if the
+ * disk crashes.
+ */
 async function workload(disk: MemoryDisk, witness: Witness, seed: number): Promise<void> {
   const ports = new VirtualPorts(seed);
   const log = await openLog(disk, { ports, segmentSizeBytes: 1024, preallocateBytes: 512 });
@@ -82,7 +88,7 @@ async function workload(disk: MemoryDisk, witness: Witness, seed: number): Promi
   let next = log.lastIndex() + 1;
   for (let round = 0; round < 6; round++) {
     await witness.append(log, undefined, entries(next, next + 2, term, 40));
-    // Two appends at once: they share a sync, and either may be torn.
+    // Two concurrent appends share a sync, and either may be torn.
     const uneven = [entries(next + 3, next + 4, term, 9), entries(next + 5, next + 5, term, 300)];
     await Promise.all(uneven.map((added) => witness.append(log, undefined, added)));
     term++;
@@ -137,7 +143,7 @@ async function crashEverywhere(rule: LossRule): Promise<void> {
       throw new Error(`${context}: ${String(error)}`);
     });
     witness.check(log, context);
-    // What recovery gave out is durable, and the log goes on from there.
+    // The recovered entries must be durable, and the log must accept further appends.
     const last = log.lastIndex();
     const term = log.hardState.term + 1;
     disk.crash('all', random);
@@ -173,7 +179,7 @@ test('large appends are written past the preallocated zeros, and a crash at any 
   };
   const clean = new MemoryDisk();
   await run(clean, new Witness());
-  // With zeros ahead of every append it would be a write and a sync of zeros for every 1 KB: 8 operations an append.
+  // Zero-filling ahead of every append would cost a write and a sync per KB, or 8 operations per append.
   assert.ok(clean.operations < 24 * 5, `${clean.operations} operations`);
   for (let at = 1; at <= clean.operations; at++) {
     for (const rule of LOSS_RULES) {
@@ -233,7 +239,10 @@ test('os: after a power cut the log is a valid one, whatever was lost', async ()
   }
 });
 
-/** Known failure 3: names that nobody made durable. A disk that forgets to sync directories shows whether these tests would notice. */
+/**
+ * A disk that ignores directory syncs, so a crash loses created or renamed files. It shows that these tests
+ * detect a missing directory fsync.
+ */
 class ForgetfulDisk extends MemoryDisk {
   override async syncDirectory(): Promise<void> {
     this.operations++;

@@ -1,6 +1,7 @@
 /**
- * Damage and torn tails told apart: what provably had been durable is refused when it no longer reads back (file and offset named), the tail that was never
- * acknowledged is cut, and nothing is ever silently wrong in the middle.
+ * Tests that recovery distinguishes corruption from a torn tail. If provably durable data is unreadable,
+ * opening fails with the file and offset. An unacknowledged tail is truncated. Corruption in the middle never
+ * goes unnoticed.
  */
 
 import * as assert from 'uvu/assert';
@@ -48,7 +49,7 @@ async function tryOpen(disk: MemoryDisk): Promise<SegmentedLog | KvError> {
   });
 }
 
-/** A log of several segments; every append acknowledged, none after the last one. */
+/** Returns the files of a multi-segment log in which every append is acknowledged. */
 async function severalSegments(finish: 'crash' | 'idle' | 'close'): Promise<Image[]> {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
@@ -56,7 +57,7 @@ async function severalSegments(finish: 'crash' | 'idle' | 'close'): Promise<Imag
   for (let i = 1; i <= 30; i++) await log.append(i === 1 ? HARD_STATE : undefined, [entry(i, 1, 30)], true);
   if (finish === 'idle') await ports.advance(3000);
   if (finish === 'close') await log.close();
-  // Let the background work end, so that the image is at rest.
+  // Wait for background work, so that the files no longer change.
   await log.sync().catch((error: unknown) => {
     if (finish !== 'close') throw error;
   });
@@ -114,7 +115,7 @@ async function flipEverywhere(
 test('a flip of any byte after a crash: refused with its place, harmless, or in the last unsealed append', async () => {
   const { lost, refused } = await flipEverywhere('crash');
   assert.ok(refused > 1500, `only ${refused} refused`);
-  // The ambiguity that stays: an append that was acknowledged and never sealed looks like one that was torn.
+  // One ambiguity remains: corruption in an acknowledged but unsealed append looks like a torn write.
   assert.ok(lost > 0 && lost <= LAST_RECORD_BYTES + HEADER_BYTES, `${lost} lost`);
 });
 
@@ -125,7 +126,7 @@ test('after an idle second, and after an orderly close, no flip of any byte lose
   }
 });
 
-/** 10 acknowledged appends, then one that the disk may have in part. */
+/** Builds a log with 10 acknowledged appends, followed by a tail for the test to tear. */
 async function withTail(): Promise<{ image: Image; start: number; tail: Entry[] }> {
   const disk = new MemoryDisk();
   const options = { segmentSizeBytes: 1 << 16, preallocateBytes: 4096 };
@@ -140,7 +141,7 @@ async function withTail(): Promise<{ image: Image; start: number; tail: Entry[] 
 
 test('the tail cut or zeroed at every offset: every record wholly before it is there, and the log goes on', async () => {
   const { image, start, tail } = await withTail();
-  // hard state of term 2, then the three entries
+  // End offsets of the hard state of term 2 and of the three entries.
   const ends = [start + recordBytes(8)];
   for (const { data } of tail) ends.push(ends.at(-1)! + recordBytes(data.length));
   for (let cut = start; cut <= ends.at(-1)!; cut++) {
@@ -150,11 +151,12 @@ test('the tail cut or zeroed at every offset: every record wholly before it is t
       const opened = await tryOpen(disk);
       const context = `${how} at ${cut}`;
       if (cut < start + recordBytes(8)) {
-        // The batch after it says that the hard state was durable; with all of it gone nothing does.
+        // Only the next batch proves that the hard state was durable. That batch is gone too, so the log must
+        // open.
         assert.ok(!(opened instanceof KvError), `${context}: ${String(opened)}`);
       }
       if (opened instanceof KvError) throw new Error(`${context}: ${opened.message}`);
-      // A record counts when all its bytes but the zeros that pad it are there.
+      // A record is complete if all its bytes except the zero padding are present.
       let whole = 10;
       tail.forEach(({ data }, i) => {
         const used = ends[i]! + 40 + data.length;
@@ -235,7 +237,7 @@ test('a log in a newer format is refused as such', async () => {
 test('bytes of another segment are never valid, wherever they turn up', async () => {
   const images = await severalSegments('crash');
   const [first, second] = [images[0]!, images[1]!];
-  // A misdirected write: records of the second segment over the first one's.
+  // Simulate a misdirected write: records of the second segment overwrite those of the first.
   const bytes = first.bytes.slice();
   bytes.set(second.bytes.subarray(HEADER_BYTES, HEADER_BYTES + 400), HEADER_BYTES);
   const opened = await tryOpen(await diskOf([{ name: first.name, bytes }, ...images.slice(1)]));

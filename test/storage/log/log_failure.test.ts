@@ -1,4 +1,6 @@
-/** The log when the disk fails or is full: a failure ends it for good, a full disk does not. */
+/**
+ * Tests the log on a failing or full disk. An I/O failure stops the log permanently; a full disk does not.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -61,7 +63,7 @@ test('no file is closed under an operation that still runs on it', async () => {
       const file = await super.open(path, mode);
       const during = async (work: () => Promise<void>): Promise<void> => {
         running.set(path, (running.get(path) ?? 0) + 1);
-        // Long enough for everything else to go on.
+        // Yield long enough for all other pending work to run.
         await settle();
         try {
           await work();

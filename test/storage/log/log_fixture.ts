@@ -1,4 +1,6 @@
-/** What the log's tests share: virtual time, seeded chance, entries, and a log on a disk in memory. */
+/**
+ * Shared fixtures for the log tests: virtual time, seeded randomness, entries and a log on an in-memory disk.
+ */
 import type { Ports, TimerHandle } from '../../../src/ports.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
@@ -12,7 +14,7 @@ interface Timer {
   run: () => void;
 }
 
-/** Ports whose time stands still until `advance`. */
+/** Ports with a virtual clock that only `advance` moves. */
 export class VirtualPorts implements Ports {
   nowMs = 0;
   readonly #timers = new Set<Timer>();
@@ -43,7 +45,10 @@ export class VirtualPorts implements Ports {
     return this.#timers.size;
   }
 
-  /** Lets time pass, timer by timer, with all that hangs on each. */
+  /**
+   * Advances the clock and fires due timers in order. The async work of each timer settles before the next
+   * fires.
+   */
   async advance(byMs: number): Promise<void> {
     const endMs = this.nowMs + byMs;
     for (;;) {
@@ -59,7 +64,7 @@ export class VirtualPorts implements Ports {
   }
 }
 
-/** Lets everything that needs no time happen. */
+/** Runs all pending async work that does not wait for a timer. */
 export async function settle(): Promise<void> {
   for (let i = 0; i < 4; i++) await new Promise((resolve) => setImmediate(resolve));
 }
@@ -88,7 +93,7 @@ export function openLog(disk: Disk, options: Partial<SegmentedLogOptions> = {}):
   });
 }
 
-/** Everything that a log says, for comparing. */
+/** Returns the log's contents in a form that assertions can compare. */
 export function contents(log: SegmentedLog): {
   first: number;
   startTerm: number | undefined;

@@ -1,6 +1,7 @@
 /**
- * A log that lost its end, or a whole file, while nobody had it open: what was durable before is known, so the log is refused and the place is named, by the start and by the check
- * alike. What may legitimately go (torn writes, replaced entries, cut segments, a log begun anew) is still no damage.
+ * Tests a log that loses its tail or a whole segment while it is closed. The durable mark reveals the loss,
+ * so both startup and verification reject the log and report the location. Legitimate losses (torn writes,
+ * replaced entries, compacted segments, a reset) do not count as corruption.
  */
 
 import * as assert from 'uvu/assert';
@@ -18,7 +19,7 @@ const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 const OPTIONS = { segmentSizeBytes: 1024, preallocateBytes: 512 };
 const MARK = `${LOG_PATH}.durable`;
 
-/** 30 entries over several segments. */
+/** Opens a log and appends 30 entries that span several segments. */
 async function filled(disk: MemoryDisk, durability: Durability = 'fsync'): Promise<SegmentedLog> {
   const log = await openLog(disk, { ...OPTIONS, durability });
   for (let i = 1; i <= 30; i++) await log.append(i === 1 ? HARD_STATE : undefined, [entry(i, 1, 30)], true);
@@ -31,7 +32,7 @@ async function closed(durability: Durability = 'fsync'): Promise<MemoryDisk> {
   return disk;
 }
 
-/** Segments that hold something, oldest first. */
+/** Returns the paths of the segments that contain data, oldest first. */
 async function usedFiles(disk: MemoryDisk): Promise<string[]> {
   const used: string[] = [];
   for (const name of await disk.list(LOG_PATH)) {
@@ -41,7 +42,7 @@ async function usedFiles(disk: MemoryDisk): Promise<string[]> {
   return used;
 }
 
-/** Ends of the records of a file. */
+/** Returns the end offsets of a segment's header and of each of its records. */
 async function recordEnds(disk: MemoryDisk, path: string): Promise<number[]> {
   const bytes = await disk.readFile(path);
   const view = new DataView(bytes.buffer, bytes.byteOffset);
@@ -77,7 +78,7 @@ for (const durability of ['fsync', 'os', 'relaxed'] as const) {
     for (const [at, path] of files.entries()) {
       const disk = whole.fork();
       await disk.remove(path);
-      // A gap is told by what lies before it.
+      // The error for a gap names the segment before the gap.
       const told = at === files.length - 1 ? path : files[at === 0 ? 1 : at - 1]!;
       await assertRefused(disk, told, `without ${path}`);
     }
@@ -178,7 +179,7 @@ test('nothing speaks against a log whose entries were replaced by fewer, cut, or
   }
 });
 
-/** What is written while a sync runs is not part of it. */
+/** A disk whose syncs do not cover writes made while the sync is in flight. */
 class SlowSyncDisk extends MemoryDisk {
   override async open(path: string, mode: 'read' | 'create' | 'open'): Promise<DiskFile> {
     const file = await super.open(path, mode);
@@ -198,7 +199,7 @@ test('the mark never claims what was not synced: a power cut that takes all of t
       const log = await openLog(disk, { ...OPTIONS, durability, ports });
       for (let i = 1; i <= cut; i++) {
         const hardState = i % 9 === 0 ? { term: i, vote: 1, commit: 0 } : undefined;
-        // Those under way at the power cut are told of it.
+        // Appends in flight at the power cut are expected to reject.
         log.append(hardState, [entry(i, i - (i % 9), 60)], true)?.catch(() => undefined);
         if (i % 3 === 0) await new Promise((resolve) => setImmediate(resolve));
         if (i % 17 === 0) await ports.advance(2500);
@@ -227,7 +228,7 @@ test('a mark that is damaged, cut short or missing says nothing, and keeps no lo
     await disk.remove(newest);
     await assertRefused(disk, newest, 'the next start has made it whole');
   }
-  // As a release from before the mark left it.
+  // Simulate a log written by an older release that has no durable mark.
   await whole.remove(MARK);
   const log = await openLog(whole, OPTIONS);
   assert.is(log.lastIndex(), 30);

@@ -1,6 +1,7 @@
 /**
- * Another program takes the disk's room at any moment, also after the log has looked how much there is: the write that fails for it is written again once there is room, in its
- * place, and nothing is acknowledged before. Only a sync that fails, for whatever reason, ends the log.
+ * Tests the log when another program fills the disk, even after the log has checked the free space. The log
+ * retries the failed write at the same offset once space is free, and acknowledges nothing before that. Only
+ * a failed sync, whatever its cause, stops the log.
  */
 
 import * as assert from 'uvu/assert';
@@ -15,7 +16,7 @@ import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } fro
 
 const MIB = 1024 * 1024;
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
-/** Appends are large enough to go past the zeros while there is ample room. */
+/** With these options, appends extend past the preallocated zeros while free space is plentiful. */
 const LARGE = { segmentSizeBytes: 4 * MIB, preallocateBytes: 4096 };
 
 for (const durability of ['fsync', 'os'] satisfies Durability[]) {
@@ -61,7 +62,8 @@ test('an entry that was refused at once for want of room never turns up again', 
   const log = await openLog(disk, { ...LARGE, durability: 'os', ports });
   for (let i = 1; i <= 20; i++) assert.ok(log.tryAppendSync(entry(i, 1, 9000)));
   disk.takeRoom(5000);
-  // All zeros: a part of it, followed by zeros that are written ahead, would read as the whole.
+  // The payload is all zeros, so a partial write followed by preallocated zeros would read as a complete
+  // entry.
   const refused = { ...entry(21, 1), data: new Uint8Array(9000) };
   assert.is(log.tryAppendSync(refused), false);
   disk.giveRoom();
@@ -98,7 +100,7 @@ test('a disk that copies on write and has no room even for what was taken ahead 
   assert.is(again.hardState.term, 2);
 });
 
-/** Appends of all sizes, segments that follow each other, a cut, a reset and the close. */
+/** Runs small and large appends across several segments, a compaction and a reset. */
 async function work(log: SegmentedLog): Promise<void> {
   for (let i = 1; i <= 24; i++) {
     const hardState = i % 5 === 1 ? { term: i, vote: 1, commit: 0 } : undefined;
@@ -109,7 +111,7 @@ async function work(log: SegmentedLog): Promise<void> {
   await log.append({ term: 30, vote: 2, commit: 0 }, entries(41, 50, 30, 100), true);
 }
 
-/** A reset without room changes nothing, and is asked for again. */
+/** Retries a reset that fails with NO_SPACE. The failed reset changes nothing. */
 async function resetWhenRoom(log: SegmentedLog, index: number, term: number): Promise<void> {
   for (;;) {
     try {

@@ -1,4 +1,6 @@
-/** The parts of the log one by one, where the log as a whole would take too long to bring them to their edges. */
+/**
+ * Tests the log's components individually, for edge cases that take too long to reach through the whole log.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -171,7 +173,9 @@ test('a header with a valid checksum and impossible contents is damaged', () => 
   assert.is(decodeHeader(new Uint8Array(50), seed), 'blank');
 });
 
-/** One segment with the given records, and a watermark that vouches for all of them. */
+/**
+ * Builds and opens a log of one segment: the given records, then a watermark that marks them all as durable.
+ */
 async function forgedLog(write: (encoder: RecordEncoder) => void): Promise<KvError | number> {
   const disk = new MemoryDisk();
   await disk.makeDirectory(LOG_PATH);

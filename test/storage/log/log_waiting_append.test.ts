@@ -1,6 +1,8 @@
 /**
- * Appends that wait for room on a disk of which little is left (so nothing is written past the zeros): a large one is not served in steps of a kilobyte, which kept a follower
- * with small `preallocateBytes` behind for minutes, and one behind a reset of the log is not forgotten until somebody appends again.
+ * Tests appends that wait for preallocation on a nearly full disk, where the log never writes past the
+ * preallocated zeros. A large append must not get its space a kilobyte at a time: a follower with a small
+ * `preallocateBytes` would lag for minutes. An append queued behind a reset must not stall until the next
+ * append.
  */
 
 import * as assert from 'uvu/assert';

@@ -1,4 +1,4 @@
-/** Epochs by hand, against a model, and over the wrap of the counter. */
+/** Tests epoch-based reclamation with examples, against a model and across counter wraparound. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -114,7 +114,7 @@ test('never freed while a reader that saw it is inside, always freed once all ha
       for (const { kind, reader } of steps) {
         if (kind === 'enter') {
           readers[reader]!.enter();
-          // A reader that is inside and enters anew gives up what it saw.
+          // A reader that enters again without leaving releases its earlier references.
           sees[reader] = new Set(reachable);
         } else if (kind === 'leave') {
           readers[reader]!.leave();

@@ -1,4 +1,7 @@
-/** Publication from an engine to readers, all in one thread: what is seen, what is kept from the pool, and for how long. */
+/**
+ * Tests, in a single thread, how an engine publishes to readers: which data is visible, and when memtables
+ * return to the pool.
+ */
 
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
@@ -83,7 +86,7 @@ interface Trial {
   readonly tree: LateTree;
   attach(reader: number): SharedView;
   put(key: string, bytes: number): number;
-  /** Puts until another memtable is frozen. */
+  /** Writes keys until the engine freezes another memtable. */
   rotate(): void;
 }
 
@@ -125,7 +128,7 @@ function hold(tree: LateTree): () => void {
   return () => open();
 }
 
-/** The byte that a key's value is made of at the newest revision; undefined: in no memtable. */
+/** Returns the fill byte of a key's value at the newest revision, or undefined if no memtable has the key. */
 function read(view: SharedView, key: string): number | undefined {
   view.enter();
   try {

@@ -1,4 +1,4 @@
-/** Checksums in WebAssembly memory against zlib's. */
+/** Compares checksums computed in WebAssembly memory with zlib's. */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,7 @@
-/** The block cache: its bound, its door, what it keeps under a scan, and what it does while readers of other threads hold on to frames. */
+/**
+ * Tests the block cache: size limit, admission policy, scan resistance and frames still in use by readers in
+ * other threads.
+ */
 
 import * as assert from 'uvu/assert';
 import { automaticCache, processMemory } from '../../../src/storage/process_memory.ts';
@@ -13,7 +16,7 @@ const MIB = 1024 * 1024;
 const FRAME = 32;
 const RECENCY = 36;
 
-/** Entries of blocks in memory, without a table around them. */
+/** In-memory block entries that belong to no table. */
 class Entries {
   readonly memory: TableMemory;
   readonly cache: BlockCache;
@@ -40,7 +43,7 @@ class Entries {
     return this.memory.u32[(this.at(i) + field) >>> 2]!;
   }
 
-  /** A read of a block: true when it was in the cache. */
+  /** Simulates a block read. Returns true on a cache hit. */
   touch(i: number): boolean {
     if (this.word(i, FRAME) !== 0) {
       const word = (this.at(i) + RECENCY) >>> 2;
@@ -119,7 +122,7 @@ test('reading much once does not push out what is read often', () => {
     for (let i = 0; i < 150; i++) entries.touch(scanned++);
     assert.ok(readHot(50) > 0.8, `round ${round}`);
   }
-  // Another working set takes over all the same.
+  // A new working set still replaces the old one.
   for (let i = 0; i < 5000; i++) entries.touch(scanned + Math.floor(random() * 150));
   let hits = 0;
   for (let i = 0; i < 1000; i++) if (entries.touch(scanned + Math.floor(random() * 150))) hits++;
@@ -132,7 +135,7 @@ test('skewed reads: the cache serves most of them', () => {
   const random = seeded(4);
   let hits = 0;
   for (let i = 0; i < 60_000; i++) {
-    // The tenth of the blocks that is read most gets about two thirds of the reads.
+    // The hottest 10% of the blocks get about two thirds of the reads.
     if (entries.touch(Math.floor(random() ** 6 * count)) && i >= 30_000) hits++;
   }
   assert.ok(hits / 30_000 > 0.55, `${hits / 30_000}`);

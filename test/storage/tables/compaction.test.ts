@@ -1,4 +1,7 @@
-/** Compaction jobs over real table files: what they keep, where they cut, how they end. */
+/**
+ * Tests compaction jobs on real table files: which records they keep, where they split tables and how they
+ * terminate.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -47,7 +50,7 @@ async function readAll(lab: MergeLab, infos: readonly TableInfo[]): Promise<Stor
   return records;
 }
 
-/** What the job left behind when it ended badly. */
+/** Runs the job and returns its error, if any, and the files left in the directory. */
 async function outcomeOf(job: MergeJobOptions): Promise<{ error: unknown; names: string[] }> {
   const error = await runMerge(job).then(
     () => undefined,
@@ -231,7 +234,7 @@ test('damage in an input is named, wherever it is', async () => {
   file.readSync(whole, 0);
   await lab.disk.remove(path);
   const other = await lab.disk.open(path, 'create');
-  // Another table's file under this one's name.
+  // Store another table's contents under this table's file name.
   const another = new Uint8Array(await lab.disk.readFile(tablePath(DIRECTORY, inputs[0]![0]!.fileNumber)));
   other.writeSync([another], 0);
   const misplaced = await outcomeOf(jobOf(lab, [[{ ...victim, fileBytes: another.length }]]));

@@ -1,4 +1,7 @@
-/** Compaction on a disk that is nearly full: what does not fit as a whole is done in parts, and ends in the same state. */
+/**
+ * Tests compaction on a nearly full disk. A compaction that does not fit runs in parts and reaches the same
+ * state.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Compaction, Merge } from '../../../src/storage/tables/compaction/compaction_picker.ts';
@@ -8,10 +11,15 @@ import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { type Cell, OPTIONS, PaperStore } from './paper_store.ts';
 
-/** Two tables as large as they may become: one may end with a key of several versions. */
+/**
+ * Space for two tables of maximum size. A table can exceed the target size if its last key has several
+ * versions.
+ */
 const ROOM_BYTES = 2.5 * OPTIONS.tableSizeBytes;
 
-/** What may be done with so much room if nothing is counted on that a merge leaves out. */
+/**
+ * Returns a function that shrinks a compaction to fit `roomBytes`, assuming that the merge drops no records.
+ */
 function within(store: PaperStore, roomBytes: number): (picked: Compaction) => Compaction | undefined {
   const fits = (merge: Merge): boolean => bytesOfTables(merge.inputs.flat()) <= roomBytes;
   return (picked) => (picked.kind === 'move' ? picked : fitToFreeSpace(store.levels, picked, OPTIONS, fits));

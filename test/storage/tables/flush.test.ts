@@ -1,4 +1,7 @@
-/** Flushes write what the memtable holds and leave it as it is; so do tables made from records. */
+/**
+ * Tests that a flush writes the memtable's contents without modifying the memtable. Also covers tables built
+ * from records.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -33,7 +36,7 @@ function put(memtable: Memtable, record: StoredRecord): void {
   memtable.put(key, value, modRevision, createRevision, version, subRevision, flags, lease, expiresAtMs);
 }
 
-/** A memtable with hard records, put in order of revision. */
+/** Fills a memtable with edge-case records in revision order, and returns the records. */
 function fill(memtable: Memtable, seed: number, shape: RecordShape): StoredRecord[] {
   const records = hardRecords(seeded(seed), shape);
   for (const record of [...records].sort((a, b) => a.modRevision - b.modRevision)) put(memtable, record);
@@ -95,7 +98,8 @@ test('a flush holds what the memtable holds, and changes nothing below its top',
         for (const compactRevision of [0, middle, Number.MAX_SAFE_INTEGER])
           for (const sync of [false, true]) {
             const top = memtable.usedBytes;
-            // Below the header lie a build's constants, which every instance brings.
+            // Skip the bytes below the header. They hold the build's constants, which every WASM instance
+            // writes.
             const before = Buffer.from(new Uint8Array(memtable.sharedMemory.buffer, 4096, top - 4096));
             const tables = await flush(disk, place, memtable, { compactRevision, sync });
             const after = new Uint8Array(memtable.sharedMemory.buffer, 4096, memtable.usedBytes - 4096);
@@ -119,7 +123,7 @@ test('outputs are cut near the size that was asked for, between different keys',
   tables.forEach((table, i) => {
     assert.is(table.fileNumber, i + 1);
     if (i > 0) assert.ok(compareKeys(tables[i - 1]!.largestKey, table.smallestKey) < 0);
-    // A key's versions stay together, and filter and index come on top.
+    // A table may exceed the target size: a key's versions stay together, and the filter and index add to it.
     assert.ok(table.fileBytes < 130 * KIB, `${table.fileBytes} B`);
     if (i + 1 < tables.length) assert.ok(table.fileBytes > 90 * KIB, `${table.fileBytes} B`);
   });
@@ -149,7 +153,7 @@ test('a memtable whose memory is at its maximum is flushed all the same', async 
     const memtable = new Memtable({ sizeBytes: MIB - 100 * KIB, maximumBytes });
     const random = seeded(1);
     let revision = 0;
-    // The last value is larger than any room that may be left.
+    // The last value is too large for the remaining memory.
     const value = (): Uint8Array =>
       new Uint8Array(revision === 90 ? 400 * KIB : 1 + Math.floor(random() * 8000));
     let error: unknown;

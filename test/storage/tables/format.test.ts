@@ -1,4 +1,4 @@
-/** The codecs of a table's sections: what was encoded is decoded, and no bytes are taken for what they are not. */
+/** Tests the codecs of a table's sections: values round-trip and invalid bytes are rejected. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/record.ts';
@@ -174,7 +174,7 @@ test('an index comes back', () => {
   const large = new IndexBuilder();
   for (let i = 0; i < 2000; i++)
     large.add(Buffer.from(String(i).padStart(i === 1000 ? 60_000 : 6, '0')), i * 30, 30, i, i, 25);
-  // The key of 60000 zeroes stands before its place.
+  // The key of 60000 digits, nearly all zeros, sorts before its predecessor.
   assert.match(problemOf(decodeIndex(large.encode(), 60_000)), /out of order/);
 });
 
@@ -251,7 +251,10 @@ test('no bytes make a decoder throw, and no flipped bit is missed', () => {
   }
 });
 
-/** The hashes of keys, as a builder of blocks gives them for a table's filter. REQUIRES: ascending keys. */
+/**
+ * Returns the key hashes that the block builder computes for a table's filter.
+ * REQUIRES: ascending keys.
+ */
 function hashesOf(builder: BlockBuilder, keys: readonly Uint8Array[]): Buffer {
   const hashes: Uint8Array[] = [];
   const take = (): void => {
@@ -282,7 +285,10 @@ function hashesOf(builder: BlockBuilder, keys: readonly Uint8Array[]): Buffer {
   return all;
 }
 
-/** Whether a filter knows a hash, by the text of docs/formats/table.md. */
+/**
+ * Returns whether the filter may contain a hash. Implemented independently from the description in
+ * docs/formats/table.md.
+ */
 function filterHas(bits: Uint8Array, blocks: number, hash: bigint): boolean {
   const block = Number(((hash >> 32n) * BigInt(blocks)) >> 32n);
   let probes = BigInt.asUintN(64, hash * 0xff51afd7ed558ccdn);

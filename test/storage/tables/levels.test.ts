@@ -1,4 +1,4 @@
-/** Levels: an immutable value that refuses to be wrong. */
+/** Tests `Levels`, an immutable value that rejects invalid table layouts. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/record.ts';

@@ -1,4 +1,7 @@
-/** Point reads of tables against a plain model: levels, revisions of the past, keys over several blocks, all cache sizes, both builds. */
+/**
+ * Compares point reads on tables with a reference model. Covers levels, past revisions, keys that span
+ * blocks, all cache sizes and both builds.
+ */
 
 import * as assert from 'uvu/assert';
 import { compareRecords, type StoredRecord } from '../../../src/record.ts';
@@ -23,7 +26,7 @@ import { hardRecords } from './table_kit.ts';
 
 const KIB = 1024;
 
-/** Asks for random keys and revisions, present and absent. */
+/** Reads random present and absent keys at random revisions and compares the results with the model. */
 async function compare(set: TableSet, built: BuiltLevels, random: () => number, rounds: number) {
   const model = new Model(built.records);
   const newest = built.records.reduce((most, { modRevision }) => Math.max(most, modRevision), 0);
@@ -148,7 +151,7 @@ test('absent keys are answered by bounds and filters alone', async () => {
   }
   assert.ok(maybe < 120, `${maybe} of 2000 absent keys may be there`);
   assert.ok(set.stats().readsNow < 150, `${set.stats().readsNow} blocks read for absent keys`);
-  // Nothing is old enough: not even a filter is asked.
+  // No table has a revision this old, so the lookup does not even check a filter.
   const reads = set.stats().readsNow;
   assert.is(set.getNow(built.keys[0]!, 0), undefined);
   assert.is(set.stats().readsNow, reads);
@@ -262,7 +265,7 @@ test('reads that wait for the disk give the same answers, whatever is asked and 
       const answer = set.get(mine, revision);
       if (answer instanceof Promise) {
         waited++;
-        // The caller's bytes are only lent.
+        // The caller may overwrite its key buffer while the read is pending.
         mine.fill(0xee);
         asked.push(answer.then((got) => assert.is(show(got), show(model.get(key, revision)))));
       } else {

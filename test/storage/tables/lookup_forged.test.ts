@@ -1,4 +1,7 @@
-/** Files whose checksums are right and whose content makes no sense (a bug of a writer, or malice): refused when opened or read, never trusted. */
+/**
+ * Tests files with valid checksums but invalid contents, as a writer bug or tampering would produce. They
+ * must be rejected on open or on read.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -25,12 +28,12 @@ const ENTRY = 40;
 interface Forged {
   readonly file: Uint8Array;
   readonly footer: TableFooter;
-  /** The index section, writable. */
+  /** A writable view of the index section. */
   readonly index: DataView;
   readonly count: number;
 }
 
-/** Seals everything anew after a change. */
+/** Recomputes the checksums after a change. */
 function reseal({ file, footer, index, count }: Forged, blocks: boolean): Uint8Array {
   const section = (at: number, length: number): Uint8Array => file.subarray(at, at + length);
   if (blocks) {
@@ -59,7 +62,7 @@ async function makeTable(compression: 'none' | 'lz4') {
   ).sort(compareRecords);
   const info = await writeTable(disk, 'tables', 1, records, { compression, blockSizeBytes: 512 });
   const original = await disk.readFile(tablePath('tables', 1));
-  /** Reads every record of a changed file: the problems that were found. */
+  /** Applies `change` to the file, reads every record and returns the problems found. */
   const problemsOf = async (change: (forged: Forged) => void, blocks = false, cacheBytes = 0) => {
     const file = new Uint8Array(original);
     const footer = must(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
@@ -138,7 +141,7 @@ test('an index that does not hold together does not open', async () => {
     [(forged) => forged.index.setUint8(entryAt(info.blockCount), 0), /out of order/],
   ];
   for (const [change, why] of checks) await refused(problemsOf, change, why);
-  // The last separator before the largest key.
+  // Make the last separator smaller than the largest key.
   await refused(
     problemsOf,
     ({ index, footer }) => {
@@ -154,7 +157,7 @@ test('sections of another table are not taken for this one', async () => {
   await refused(
     problemsOf,
     ({ file, footer }) => {
-      // A filter that says another number of blocks than it has.
+      // Make the filter declare the wrong block count.
       new DataView(file.buffer).setUint32(footer.filterOffset, 7, true);
     },
     /filter has another length/,

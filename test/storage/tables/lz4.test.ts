@@ -1,4 +1,7 @@
-/** LZ4: what was compressed comes back, whatever the bytes; and no bytes make the decompressor read or write where it may not. */
+/**
+ * Tests that any input round-trips through LZ4, and that no input makes the decompressor read or write out of
+ * bounds.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { createWasmMemory, instantiateWasm } from '../../../src/storage/wasm_module.ts';
@@ -16,7 +19,7 @@ const BACK = 21 * MIB + 1;
 const GUARD = 0xa7;
 const GUARD_BYTES = 64;
 
-/** Runs `work` on a region and sees that the bytes around it stay as they are. */
+/** Runs `work` and asserts that the guard bytes around the region are unchanged. */
 function guarded<T>(start: number, length: number, work: () => T): T {
   u8.fill(GUARD, start - GUARD_BYTES, start);
   u8.fill(GUARD, start + length, start + length + GUARD_BYTES);
@@ -46,7 +49,7 @@ function decompress(build: 'debug' | 'release', bytes: Uint8Array, capacity: num
   return length < 0 ? undefined : new Uint8Array(u8.subarray(BACK, BACK + length));
 }
 
-/** The format's worst case. */
+/** Returns the worst-case compressed size. */
 const bound = (length: number): number => length + Math.ceil(length / 255) + 16;
 
 function roundTrip(bytes: Uint8Array): number {
@@ -55,14 +58,14 @@ function roundTrip(bytes: Uint8Array): number {
     assert.ok(packed !== undefined);
     const back = decompress(build, packed, bytes.length);
     assert.ok(back !== undefined && Buffer.compare(back, bytes) === 0);
-    // One byte less does not fit, on either side.
+    // Both compression and decompression fail if the output buffer is one byte too small.
     assert.is(compress(build, bytes, packed.length - 1), undefined);
     if (bytes.length > 0) assert.is(decompress(build, packed, bytes.length - 1), undefined);
   }
   return compress('release', bytes, bound(bytes.length))!.length;
 }
 
-/** Bytes with repeats near and far, runs, and noise. */
+/** Generates a mix of near and distant repeats, runs of one byte and random bytes. */
 const repetitive = fc
   .array(
     fc.oneof(
@@ -111,7 +114,7 @@ test('text shrinks, noise does not grow beyond the bound, and 8 MiB work', () =>
 });
 
 test('a known block of the format is read', () => {
-  // "abcd" as literals, then 12 bytes from 4 back, then "hello".
+  // The literals "abcd", a 12-byte match at offset 4, then the literals "hello".
   const block = Uint8Array.of(0x48, 97, 98, 99, 100, 4, 0, 0x50, ...Buffer.from('hello'));
   assert.is(Buffer.from(decompress('debug', block, 100)!).toString(), 'abcdabcdabcdabcdhello');
 });

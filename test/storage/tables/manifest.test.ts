@@ -1,4 +1,7 @@
-/** The manifest file: what is written comes back, anything else is refused with its place, and no crash leaves a mixture. */
+/**
+ * Tests the manifest file: it round-trips, invalid bytes are rejected with their offset, and updates are
+ * atomic across crashes.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -56,7 +59,7 @@ const SAMPLE = manifestOf([
   ],
 ]);
 
-/** What an error tells, as text: uvu cannot print a KvError. */
+/** Returns the thrown error's code and problem as text, because uvu cannot print a KvError. */
 function problemOf(run: () => unknown): string {
   try {
     run();
@@ -69,7 +72,7 @@ function problemOf(run: () => unknown): string {
   return 'accepted';
 }
 
-/** The manifest's bytes with something changed, under a checksum that is right. */
+/** Returns the encoded sample manifest with `change` applied and a valid checksum. */
 function forged(change: (view: DataView, bytes: Uint8Array) => void): Uint8Array {
   const bytes = encodeManifest(SAMPLE);
   const view = new DataView(bytes.buffer);

@@ -1,4 +1,7 @@
-/** The memory of tables: the allocator hands out disjoint runs and merges back, and nothing is reused while a reader may look at it. */
+/**
+ * Tests table memory. The allocator returns disjoint ranges and coalesces freed ones. No memory is reused
+ * while a reader may access it.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -53,7 +56,7 @@ test('random allocations never overlap, and all merge back', () => {
       }
       for (const { first, count } of held) give(first, count);
       assert.is(units.freeUnits, units.units);
-      // All in one piece again: the largest power of two that fits at the start is there in one run.
+      // Free space is fully coalesced, so the largest power of two that fits can be allocated in one piece.
       if (units.units > 0) {
         const largest = 2 ** Math.floor(Math.log2(units.units));
         assert.ok(units.allocate(largest) >= 0, `${largest} of ${units.units}`);
@@ -98,7 +101,7 @@ test('memory grows, and its bytes stay', () => {
 test('memory that cannot grow says so', () => {
   const memory = new TableMemory('debug', 3 * MIB);
   assert.is(memory.allocate(4 * MIB), 0);
-  // Less than the usual step is left.
+  // The remaining memory is smaller than the usual growth step.
   assert.ok(memory.allocate(2 * MIB) > 0);
   let thrown: unknown;
   try {

@@ -1,4 +1,4 @@
-/** Merges of runs of tables, consumer by consumer, with windows so small that every path is taken. */
+/** Tests each consumer of merged table runs. The read windows are tiny so that every code path runs. */
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../../src/record.ts';
@@ -40,7 +40,7 @@ async function sourcesOf(
   return sources;
 }
 
-/** Gathers with a region so small that it fills and grows. */
+/** Collects all records into an output region small enough that it fills up and has to grow. */
 async function gatherAll(
   cursor: MergeCursor,
   consumer: (limit: number, maxBytes: number) => number,
@@ -131,7 +131,7 @@ test('a merge of nothing is at its end', async () => {
 test('records that come out of order are damage, not output', async () => {
   const memory = new MergeMemory('debug');
   const lab = new MergeLab();
-  // Two tables that the run claims are in order.
+  // Build a run whose two tables are out of order.
   const [b] = await lab.writeRun([plainRecord('b', 2, new Uint8Array(3))]);
   const [a] = await lab.writeRun([plainRecord('a', 1, new Uint8Array(3))]);
   const { exports } = memory;

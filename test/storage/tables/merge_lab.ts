@@ -1,4 +1,7 @@
-/** Tables on a disk in memory for merges and scans: random histories, cut into runs as flushes and compactions would. */
+/**
+ * Fixtures for merge and scan tests: tables on an in-memory disk, built from random histories that are split
+ * into runs as by flushes and compactions.
+ */
 
 import { compareKeys, compareRecords, FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
 import { MemoryDisk, type MemoryDiskOptions } from '../../../src/storage/disk/memory_disk.ts';
@@ -19,7 +22,7 @@ export function tableOptions(some: Partial<TableOptions> = {}): TableOptions {
   return { blockSizeBytes: 512, bitsPerKey: 10, compression: 'none', tableSizeBytes: 16 * 1024, ...some };
 }
 
-/** Reads counted, by bytes. */
+/** The number of reads and their total size. */
 export interface ReadCount {
   reads: number;
   bytes: number;
@@ -44,7 +47,10 @@ export class MergeLab implements ScanTables {
 
   nextFileNumber = (): number => this.#nextFileNumber++;
 
-  /** Writes records in record order as one run: a table is cut after `tableRecords` records, between keys. */
+  /**
+   * Writes sorted records as one run. Starts a new table at the first key boundary after `tableRecords`
+   * records.
+   */
   async writeRun(
     records: readonly StoredRecord[],
     tableRecords = Number.POSITIVE_INFINITY,
@@ -79,7 +85,7 @@ export class MergeLab implements ScanTables {
     return writer.finish();
   }
 
-  /** Opens runs for scans. Newest first. */
+  /** Opens the runs, given newest first, for scanning. */
   async open(runs: readonly TableInfo[][]): Promise<void> {
     this.runs = [...runs];
     this.#sources = await Promise.all(runs.map((run) => Promise.all(run.map((info) => this.source(info)))));
@@ -119,12 +125,12 @@ export class MergeLab implements ScanTables {
     };
   }
 
-  /** Bytes of all tables of the open runs. */
+  /** The total size of all tables in the open runs. */
   get fileBytes(): number {
     return this.runs.flat().reduce((sum, info) => sum + info.fileBytes, 0);
   }
 
-  /** Changes one byte of a table. */
+  /** Flips one bit in a table file. */
   async flip(info: TableInfo, offset: number): Promise<void> {
     const file = await this.disk.open(tablePath(DIRECTORY, info.fileNumber), 'open');
     const byte = new Uint8Array(1);
@@ -135,7 +141,7 @@ export class MergeLab implements ScanTables {
   }
 }
 
-/** A history: what was written, and the same in runs, newest first, each in record order. */
+/** A write history, both as a model and as sorted runs, newest run first. */
 export interface History {
   readonly model: RecordModel;
   readonly runs: StoredRecord[][];
@@ -145,7 +151,7 @@ export interface HistoryShape {
   readonly runs: number;
   readonly writesPerRun: number;
   readonly maxValueBytes?: number;
-  /** Records of a run that also lie in the run before it (which is older), as after a flush that was done twice. */
+  /** The fraction of a run's records that also appear in the next older run, as after a repeated flush. */
   readonly repeats?: number;
 }
 
@@ -169,7 +175,7 @@ export function randomHistory(random: () => number, shape: HistoryShape): Histor
   return { model, runs };
 }
 
-/** What compaction leaves of records in record order, said plainly. */
+/** Reference implementation of compaction: takes sorted records and returns those that survive. */
 export function compacted(
   records: readonly StoredRecord[],
   compactRevision: number,

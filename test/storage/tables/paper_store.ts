@@ -1,4 +1,7 @@
-/** A store on paper: what the picker decides is carried out on lists of cells, so that whole lives of a tree can be tried in no time. */
+/**
+ * A simulated store that applies the picker's compactions to in-memory lists of cells, so that tests can run
+ * long histories quickly.
+ */
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/record.ts';
 import {
@@ -18,7 +21,7 @@ export const OPTIONS: CompactionOptions = {
   tableSizeBytes: 1_000,
 };
 
-/** Whether a compaction keeps every invariant that levels cannot check by themselves. */
+/** Asserts that a compaction preserves the invariants that `Levels` cannot check itself. */
 export function assertSound(levels: Levels, compaction: Compaction): void {
   const tables = compaction.kind === 'move' ? compaction.tables : compaction.inputs.flat();
   const chosen = new Set(tables);
@@ -48,13 +51,13 @@ export interface Cell {
   readonly dead: boolean;
 }
 
-/** A store on paper: tables hold their cells, merges do what merge_job.ts does. */
+/** A simulated store whose tables are lists of cells. Its merges follow the rules of merge_job.ts. */
 export class PaperStore {
   levels = Levels.empty;
   revision = 0;
   compactRevision = 0;
   written = 0;
-  /** What lay on the disk at the same time, at most, since this was last set. */
+  /** Peak disk usage since the test last reset this field. */
   mostBytes = 0;
   readonly cells = new Map<number, Cell[]>();
 
@@ -116,7 +119,10 @@ export class PaperStore {
     this.levels = this.levels.withChange({ removed: inputs, added, level: compaction.level });
   }
 
-  /** Compacts until there is nothing to do, or `part` of what is picked finds nothing that may be done. */
+  /**
+   * Compacts until the picker or `part` returns undefined. `part` may shrink each picked compaction. Returns
+   * the number of steps.
+   */
   settle(part: (next: Compaction) => Compaction | undefined = (next) => next): number {
     for (let steps = 0; ; steps++) {
       const picked = pickCompaction(this.levels, this.compactRevision, OPTIONS);
@@ -128,7 +134,10 @@ export class PaperStore {
     }
   }
 
-  /** Puts and deletes of some of `keys` keys, which `model` remembers, and perhaps a compaction of history. */
+  /**
+   * Flushes random puts and deletes over `keys` keys and records them in `model`. Sometimes also moves the
+   * compact revision.
+   */
   flushSome(random: () => number, keys: number, model: Map<number, number>): void {
     const cells: Cell[] = [];
     for (let i = 0; i < 80; i++) {
@@ -143,7 +152,7 @@ export class PaperStore {
     if (random() < 0.5) this.compactRevision = this.revision - Math.floor(random() * 200);
   }
 
-  /** The newest cell of each key, found as a reader finds it. */
+  /** Returns the newest revision of each live key, searching the tables in the same order as a reader. */
   visible(): Map<number, number> {
     const found = new Map<number, number>();
     const seen = new Set<number>();

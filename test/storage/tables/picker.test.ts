@@ -1,4 +1,7 @@
-/** What is compacted next: each reason on its own, then everything at once in a simulation that must come to rest. */
+/**
+ * Tests the compaction picker: each trigger in isolation, then all together in a simulation that must
+ * terminate.
+ */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import {
@@ -39,7 +42,7 @@ function mergeOf(compaction: Compaction | undefined): Merge {
   return compaction;
 }
 
-/** Disjoint tables `000a-000b`, `001a-001b`, ... */
+/** Returns disjoint tables with the key ranges `000a-000b`, `001a-001b` and so on. */
 function row(count: number, from = 0, bytes = 1_000): PlacedTable[] {
   const name = (at: number): string => String(at).padStart(3, '0');
   return Array.from({ length: count }, (_, i) =>
@@ -244,7 +247,7 @@ test('property: a store on paper keeps its answers, comes to rest, and drops wha
       store.settle();
       assert.equal([...store.visible()].sort(), [...model].sort());
       const records = store.levels.all().reduce((sum, table) => sum + table.info.recordCount, 0);
-      // What three flushes in level 0 and the levels above the last may still hide.
+      // Allow for obsolete records shadowed by three level 0 flushes and by the levels above the last.
       assert.ok(records <= 2.5 * model.size + 400, `${records} records for ${model.size} keys`);
       for (const score of levelScores(store.levels, OPTIONS)) assert.ok(score <= 1);
     }),

@@ -1,4 +1,4 @@
-/** Tables that exist on paper only, for tests of levels, manifest and picker. */
+/** Fake tables (metadata without files) for tests of the levels, the manifest and the picker. */
 import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
 import type { PlacedTable } from '../../../src/storage/tables/format/levels.ts';
 import { bytes } from '../../bytes.ts';
@@ -10,7 +10,7 @@ export interface PaperTable extends Partial<Omit<TableInfo, 'smallestKey' | 'lar
   readonly cleanedRevision?: number;
 }
 
-/** A table of 100 records from one key to another, 1000 bytes unless told otherwise. */
+/** Returns metadata for a table with the given key range. It has 100 records and 1000 bytes by default. */
 export function tableInfo(smallest: string, largest: string, facts: PaperTable = {}): TableInfo {
   const { flushSequence: _, cleanedRevision: __, ...info } = facts;
   return {

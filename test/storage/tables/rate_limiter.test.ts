@@ -1,11 +1,11 @@
-/** The rate of compaction, under a clock that stands still until the test moves it. */
+/** Tests the compaction rate limiter with a manually advanced clock. */
 
 import * as assert from 'uvu/assert';
 import { compactionRate, RateLimiter } from '../../../src/storage/tables/compaction/rate_limiter.ts';
 import { test } from '../../suite.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
-/** Bytes let through in a second of virtual time. */
+/** Returns the bytes that the limiter admits per second of virtual time. */
 async function throughput(limiter: RateLimiter, ports: SteppedPorts, seconds: number): Promise<number> {
   let taken = 0;
   let stopped = false;

@@ -1,4 +1,4 @@
-/** Where jobs run: on this thread, on a thread of their own, and what happens when that thread dies. */
+/** Tests the job runners: inline, on a worker thread, and after that thread dies. */
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -217,7 +217,7 @@ test('where no thread can be started, tables are written on this one', async () 
     const runner = new WorkerRunner({ script: pathToFileURL(join(directory, 'missing.mjs')) });
     const [tables] = await Promise.all([runner.flush(flushJob(directory, memtableOf(0, 10, 1), 1))]);
     assert.is(tables[0]?.recordCount, 10);
-    // Each job tries again.
+    // Each job tries to start the worker again.
     const merged = await runner.merge(mergeJob(directory, [tables], 50), FREE);
     assert.is(merged[0]?.recordCount, 10);
     await runner.close();
@@ -282,7 +282,7 @@ test('a real disk, a thread, many flushes and compactions: all there after a res
 test('the thread leaves the stdout of the program as it is', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-test-'));
   const script = fileURLToPath(new URL('./stdout_writer.js', import.meta.url));
-  // More than any pipe holds: written in one call only if that waits for the reader.
+  // Larger than any pipe buffer, so a single write completes only if it blocks until the reader catches up.
   const sizeBytes = 8 * 1024 * 1024;
   try {
     const child = spawn(process.execPath, [script, directory, String(sizeBytes)]);

@@ -1,4 +1,7 @@
-/** Pages of scans and of versions over tables: what they show, how they go on, what they hold. */
+/**
+ * Tests paged scans and version reads over tables: their results, their continuation and the resources they
+ * hold.
+ */
 
 import * as assert from 'uvu/assert';
 import {
@@ -67,12 +70,12 @@ function underWay(scanner: TableScanner): { idle: number; active: number } {
   return { idle, active };
 }
 
-/** Now and then cold, so that pages wait. */
+/** Randomly marks the tables as cold, so that some pages are read asynchronously. */
 const warmth = (lab: MergeLab, random: () => number): void => {
   lab.warm = random() < 0.6;
 };
 
-/** All pages of a scan, each asked for as a client would: from behind the last record. */
+/** Fetches all pages of a scan as a client does, starting each after the previous page's last record. */
 async function pagesOf(
   scanner: TableScanner,
   request: ScanRequest,
@@ -184,7 +187,7 @@ test('pages that begin within the one before, as the engine asks for them, go on
       const before = lab.read.bytes;
       for (let at: ScanRequest = request; ; ) {
         const page = await scanner.scan(at);
-        // Not all of a page is used, unless it is the last.
+        // Consume a random prefix of every page but the last.
         const used = page.more
           ? page.records.slice(0, 1 + Math.floor(random() * page.records.length))
           : page.records;
@@ -402,7 +405,8 @@ test('scans use memories again, however often the tables change and however many
     scanner.tablesChanged();
     assert.equal(underWay(scanner), { idle: 0, active: 0 });
   }
-  // V8 lets go of dropped ones too late to make new ones all the time: 32 pages at once, and 8 scans that wait.
+  // V8 frees dropped WASM memories late, so the scanner must reuse them. Allow 32 for concurrent pages and 8
+  // for paused scans.
   const { memoriesMade } = scanner.stats();
   assert.ok(memoriesMade <= 40, `${memoriesMade} memories`);
   scanner.close();

@@ -1,4 +1,7 @@
-/** Damaged blocks under scans and snapshots: the error names the place, and nothing stays held. Snapshots themselves. */
+/**
+ * Tests snapshots, and corrupt blocks during scans and snapshots. The error must report the location, and all
+ * resources must be released.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';

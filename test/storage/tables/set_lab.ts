@@ -1,4 +1,7 @@
-/** Table files in levels from random records, the plain model of what they hold, and a set that has them open. */
+/**
+ * Fixtures for `TableSet` tests: levels of table files with random records, a reference model of their
+ * contents and a set that opens them.
+ */
 
 import { compareKeys, compareRecords, type StoredRecord } from '../../../src/record.ts';
 import { type Disk, DiskError, type DiskFile } from '../../../src/storage/disk/disk.ts';
@@ -56,12 +59,12 @@ export function recordOf(key: string | Uint8Array, modRevision: number, value: U
 export interface LevelsShape {
   readonly keys: number;
   readonly revisions: number;
-  /** Runs of level 0. */
+  /** The number of runs in level 0. */
   readonly newest: number;
-  /** Tables per deeper level. */
+  /** The number of tables in each deeper level. */
   readonly deeper: readonly number[];
   readonly valueBytes: number;
-  /** This part of all writes goes to one key. */
+  /** The fraction of all writes that go to one hot key. */
   readonly hot?: number;
   readonly options?: Partial<TableOptions>;
 }
@@ -77,7 +80,10 @@ export function keyName(number: number): string {
   return `\u0001tenant/${number % 3}/key-${String(number).padStart(6, '0')}`;
 }
 
-/** Writes revisions 1, 2, ... to random keys; the newest ones end in level 0, the oldest ones at the bottom. */
+/**
+ * Writes revisions 1, 2, ... to random keys. The newest records go to level 0 and the oldest to the bottom
+ * level.
+ */
 export async function buildLevels(
   disk: Disk,
   directory: string,
@@ -112,7 +118,7 @@ export async function buildLevels(
   return { records, tables, levels, keys: keys.map((key) => Buffer.from(key, 'hex')) };
 }
 
-/** Cuts records in record order into about so many parts, all versions of a key in one. */
+/** Splits sorted records into about `parts` parts, keeping all versions of a key together. */
 function cut(records: StoredRecord[], parts: number): StoredRecord[][] {
   const pieces: StoredRecord[][] = [];
   const size = Math.ceil(records.length / parts);
@@ -125,7 +131,7 @@ function cut(records: StoredRecord[], parts: number): StoredRecord[][] {
   return pieces;
 }
 
-/** The model: newest record of each key at or below a revision. */
+/** A reference model that returns a key's newest record at or below a revision. */
 export class Model {
   readonly #byKey = new Map<string, StoredRecord[]>();
 
@@ -170,11 +176,14 @@ export async function makeDisk(): Promise<MemoryDisk> {
   return disk;
 }
 
-/** Around a disk: reads take time on stepped clocks, asynchronous ones wait until they are let go, and each can be made to fail. */
+/**
+ * A disk wrapper whose reads advance the virtual clock. A test can block asynchronous reads and inject read
+ * failures.
+ */
 export class SlowDisk implements Pick<Disk, 'open'> {
   readMs = 0;
   held = false;
-  /** Fails the next reads. */
+  /** The number of upcoming reads that fail. */
   failures = 0;
   reads = 0;
   openFiles = 0;
@@ -187,7 +196,7 @@ export class SlowDisk implements Pick<Disk, 'open'> {
     this.#ports = ports;
   }
 
-  /** The whole port. */
+  /** Returns a complete `Disk` that opens files through this wrapper. */
   port(): Disk {
     const disk = this.#disk;
     return {

@@ -1,4 +1,7 @@
-/** Random records that are hard for tables, and a plain reader of table files: whole file in memory, every block decoded. */
+/**
+ * Generators of edge-case records, and a simple table reader that loads the whole file and decodes every
+ * block.
+ */
 
 import { compareRecords, FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
@@ -25,7 +28,7 @@ export function must<T>(decoded: Decoded<T>): T {
   return decoded.value;
 }
 
-/** A memory with an instance of the debug build, into which payloads are put to be decoded. */
+/** Decodes block payloads with a debug-build WASM instance that has its own memory. */
 export class BlockDecoder {
   readonly wasm: WasmExports;
   readonly memory = createWasmMemory(32 * 1024 * 1024, 32 * 1024 * 1024);
@@ -39,7 +42,7 @@ export class BlockDecoder {
     this.wasm = instantiateWasm(this.memory, 'debug');
   }
 
-  /** The records of a stored block (with its trailer), as copies. */
+  /** Decodes a stored block, given with its trailer, and returns copies of its records. */
   records(stored: Uint8Array, rawLength: number): StoredRecord[] {
     const body = stored.subarray(0, stored.length - TRAILER_BYTES);
     if (stored[body.length] === STORED_LZ4) {
@@ -99,7 +102,10 @@ export async function readTable(disk: Disk, path: string, decoder: BlockDecoder)
   return { footer, properties, index, filter, blocks, records: blocks.flat() };
 }
 
-/** A key of a few kinds: short ones, long ones with shared beginnings, extensions of each other, the ends of the byte range. */
+/**
+ * Returns a random edge-case key: short, long with a shared prefix, a prefix of other keys, or made of
+ * extreme byte values.
+ */
 export function hardKey(random: () => number): Uint8Array {
   const number = Math.floor(random() * 1000);
   const kind = Math.floor(random() * 8);
@@ -113,12 +119,15 @@ export function hardKey(random: () => number): Uint8Array {
 
 export interface RecordShape {
   readonly keys: number;
-  /** At most so many versions of a key. */
+  /** The maximum number of versions per key. */
   readonly versions: number;
   readonly valueBytes: number;
 }
 
-/** Records in record order, with all kinds of fields. REQUIRES: at most 1000 keys, there are not many more. */
+/**
+ * Returns sorted records with varied field values.
+ * REQUIRES: at most 1000 keys, because `hardKey` cannot generate many more.
+ */
 export function hardRecords(random: () => number, shape: RecordShape): StoredRecord[] {
   const byName = new Map<string, Uint8Array>();
   while (byName.size < shape.keys) {

@@ -1,4 +1,7 @@
-/** Reads of tables by a second instance over the same memory, as a reader thread does them: the tree's own reads are the model. */
+/**
+ * Reads tables through a second WASM instance on the same memory, as a reader thread does, and compares the
+ * results with the tree's own reads.
+ */
 import {
   mkdtempSync,
   readdirSync,
@@ -31,7 +34,7 @@ const SMALL: Partial<TablesTreeSettings> = {
 interface Trial {
   readonly tree: TablesTree;
   readonly directory: string;
-  /** Flushes `count` puts and deletes of random keys; gives the newest revision. */
+  /** Flushes `count` puts and deletes of random keys. Returns the newest revision. */
   flush(count: number): Promise<number>;
 }
 
@@ -174,12 +177,12 @@ test('keeps no file of a table that was replaced', () =>
       await tree.settled();
       for (let i = 0; i < 400; i++) reader.get(key(i), newest);
     }
-    // Only Linux shows them.
+    // Only Linux lists open descriptors in /proc.
     const open = (process.platform === 'linux' ? readdirSync('/proc/self/fd') : []).flatMap((fd) => {
       try {
         return [readlinkSync(`/proc/self/fd/${fd}`)];
       } catch {
-        // The descriptor of the listing itself.
+        // The descriptor used for the directory listing is already closed.
         return [];
       }
     });

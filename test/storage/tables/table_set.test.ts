@@ -1,4 +1,7 @@
-/** A set of open tables through its life: publication, pins, closing while reads wait, damage in every part of a file, failing disks. */
+/**
+ * Tests the `TableSet` lifecycle: publishing, pins, closing with pending reads, corruption in every part of a
+ * file and disk failures.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -32,7 +35,7 @@ function someRecords(first: number, count: number, revision: number, valueBytes 
   ).sort(compareRecords);
 }
 
-/** What a KvError or DiskError says, as uvu cannot print one. */
+/** Returns the code of the KvError or DiskError that `run` throws, because uvu cannot print these errors. */
 async function codeOf(run: () => unknown): Promise<string> {
   try {
     await run();
@@ -43,7 +46,7 @@ async function codeOf(run: () => unknown): Promise<string> {
   return 'none';
 }
 
-/** A set whose reads on this thread have been slow. */
+/** Returns a set that a slow synchronous read has marked as cold. */
 async function coldSet(disk: MemoryDisk, tables: TableInfo[], levels: number[][], cacheBytes = 1024 * KIB) {
   const ports = new SteppedPorts();
   const slow = new SlowDisk(disk, ports);
@@ -98,7 +101,7 @@ test('levels that are out of order are refused', async () => {
   await set.openTable(a);
   await set.openTable(b);
   const [first, second] = Buffer.compare(a.smallestKey, b.smallestKey) < 0 ? [1, 2] : [2, 1];
-  // Keys of three prefixes: the two tables overlap.
+  // The keys cycle through three prefixes, so the two tables overlap.
   assert.is(await codeOf(() => set.publish([[], [first, second]])), 'INTERNAL');
   assert.is(await codeOf(() => set.publish([[], [1, 1]])), 'INTERNAL');
   set.publish([[first, second]]);
@@ -131,7 +134,7 @@ test('a pin keeps files readable; releasing twice is once', async () => {
   second.release();
   await turns(1);
   assert.equal(closed, [1]);
-  // Closing waits for pins.
+  // Closing waits until all pins are released.
   await set.openTable(a);
   set.publish([[1]]);
   const last = set.pin();
@@ -249,7 +252,7 @@ test('reads go through the thread pool while the disk is slow, and come back', a
   assert.is(set.warm, true);
   const record = set.get(Buffer.from(keyName(100)), 1e9);
   assert.not.instance(record, Promise);
-  // A block in the cache is never waited for.
+  // A cached block is always read synchronously.
   await set.close();
 });
 
@@ -269,7 +272,7 @@ test('a failed read is told to everybody who waits, and the next one is tried ag
   assert.is(slow.openFiles, 0);
 });
 
-/** All that can be asked of a table; what is not an error must be right. */
+/** Reads every record, synchronously and asynchronously, and counts wrong results and CORRUPT errors. */
 async function askAll(
   set: TableSet,
   records: readonly StoredRecord[],
@@ -353,7 +356,7 @@ test('a file that is cut off, another file, and what the manifest says otherwise
   await refused({ smallestRevision: 1 }, /smallest revision/);
   await refused({ largestRevision: 1e6 }, /largest revision/);
   await refused({ recordCount: 1 }, /number of records/);
-  // One table under the name of another.
+  // Give the table another table's file name.
   await disk.rename(FILE_1, tablePath('tables', 9));
   await refused({ fileNumber: 9 }, /says that it is table 1/);
   await disk.rename(tablePath('tables', 9), FILE_1);
@@ -368,7 +371,7 @@ test('a file that is cut off, another file, and what the manifest says otherwise
 
 test('a stale or misdirected block has a right checksum and is found all the same', async () => {
   const disk = await makeDisk();
-  // Values of one length: blocks of one length.
+  // Values of equal length produce blocks of equal length.
   const records = someRecords(0, 300, 1000, 64);
   const info = await writeTable(disk, 'tables', 1, records, { blockSizeBytes: 1024 });
   const set = makeSet(disk, { cacheBytes: 0 });
@@ -392,7 +395,7 @@ test('a stale or misdirected block has a right checksum and is found all the sam
   assert.ok(corrupt > 0);
   assert.match(found[0]!.problem, /not the one that the index names/);
   assert.is(found[0]!.offset, index.offset(to));
-  // A file that lost its end after it was opened.
+  // Truncate the file while it is open.
   await writer.truncate(index.offset(1) + 3);
   found.length = 0;
   assert.ok((await askAll(set, records)).corrupt > 0);
@@ -419,7 +422,8 @@ test('another thread reads by the same code, in a scratch of its own', async () 
     return show(scratch.record(record.key));
   };
   for (const record of records) assert.is(read(record), show(record));
-  // The tables go while it still reads the old version; other tables take what memory is free.
+  // Unpublish the tables while the reader still uses the old version, then overwrite free memory as new
+  // tables would.
   const old = views.publishedVersion();
   const random = seeded(5);
   set.publish([]);

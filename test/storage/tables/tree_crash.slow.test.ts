@@ -1,4 +1,8 @@
-/** A power cut at every disk operation of flushes, compactions and installs leaves what `durable` says, whole, and no litter. A sample; the exhaustive run is elsewhere. */
+/**
+ * Tests power cuts during flushes, compactions and installs. The tree must recover the complete state that
+ * `durable` reports and leave no stray files. This is a sample; crash_every_operation.slow.test.ts is
+ * exhaustive.
+ */
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../../src/record.ts';
@@ -19,7 +23,10 @@ async function assertTidy(disk: MemoryDisk, tables: number, what: string): Promi
 
 const history = new History(4, 9, 60);
 
-/** Runs the history until the power goes at an operation. Gives what was acknowledged, or undefined when it ran to its end. */
+/**
+ * Runs the history with a power cut at the given disk operation. Returns the last acknowledged index, or
+ * undefined if the history finished first.
+ */
 async function cutAt(disk: MemoryDisk, operation: number): Promise<number | undefined> {
   let acknowledged = 0;
   disk.crashAt(operation);

@@ -1,4 +1,7 @@
-/** What a tree of tables does when its disk is full, fails or lies, when files are missing, and when it is closed in the middle of things. */
+/**
+ * Tests `TablesTree` with a full, failing or misreporting disk, with missing files, and when it is closed
+ * while jobs run.
+ */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -26,7 +29,7 @@ import {
 
 const TABLES = `${PATH}/tables`;
 
-/** Flushes batches over the same keys until a compaction is due, and one more where told. */
+/** Flushes `flushes` batches over the same keys, starting at index `from`. Returns all the records. */
 async function fill(tree: TablesTree, flushes: number, from = 1): Promise<StoredRecord[]> {
   const all: StoredRecord[] = [];
   for (let index = from; index < from + flushes; index++) {
@@ -63,7 +66,7 @@ test('a compaction without space is given up in silence, and tried again later',
   const ports = new SteppedPorts();
   const disk = new MemoryDisk();
   const tree = await openLab({ disk, ports });
-  // Four flushes go down a level: what is above them can't go down without being merged.
+  // The first four flushes move down a level, so later ones cannot move down without a merge.
   const all = await fill(tree, 4);
   await tree.settled();
   all.push(...(await fill(tree, 3, 5)));
@@ -91,7 +94,7 @@ test('a compaction without space is given up in silence, and tried again later',
 });
 
 test('space that runs out in the middle of a compaction takes nothing with it', async () => {
-  // The disk says that there is room, and then there is none.
+  // A disk that reports free space even when it is full.
   class Boastful extends MemoryDisk {
     override async spaceLeftBytes(): Promise<number> {
       return 1e12;
@@ -144,7 +147,7 @@ test('a compaction whose sync fails ends writing, too', async () => {
   const disk = new MemoryDisk();
   const tree = await openLab({ disk });
   await fill(tree, 3);
-  // Four syncs are the flush's own; the fifth is of the compaction's first table.
+  // Let the flush's own syncs succeed, and fail one of the compaction's.
   disk.failSync(8);
   await tree.flush(runOf(records(0, 150, 9_000)), stateAt(4));
   await tree.settled();
@@ -264,7 +267,7 @@ test('damage met by a compaction is told, and the tree lives on', async () => {
   await tree.close();
 });
 
-/** A runner whose merges wait until they are let go. */
+/** A runner whose merges block until the test releases them. */
 class HeldRunner implements JobRunner {
   readonly #inner: InlineRunner;
   held: (() => void)[] = [];

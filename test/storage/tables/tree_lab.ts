@@ -1,4 +1,4 @@
-/** A tree of small tables on the disk in memory, a plain model beside it, and what their tests need. */
+/** Fixtures for `TablesTree` tests: a tree with small tables on an in-memory disk, and a reference model. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import type { Ports } from '../../../src/ports.ts';
@@ -35,7 +35,7 @@ export function keyOf(i: number): Uint8Array {
   return Buffer.from(`\u0001key-${String(i).padStart(6, '0')}`);
 }
 
-/** Records of keys [from, to) with revisions from `revision` on. */
+/** Returns records for the keys [from, to), with consecutive revisions starting at `revision`. */
 export function records(from: number, to: number, revision: number, valueBytes = 100): StoredRecord[] {
   return Array.from({ length: to - from }, (_, i) =>
     plainRecord(keyOf(from + i), revision + i, new Uint8Array(valueBytes).fill(from + i)),
@@ -55,7 +55,9 @@ export async function allVersions(tree: Tree): Promise<StoredRecord[]> {
   return page.records.map(copyRecord);
 }
 
-/** What a promise came to, in a word: an error's code, or 'done'. uvu cannot print a KvError. */
+/**
+ * Returns 'done' if the promise resolves, otherwise the error's code or message. uvu cannot print a KvError.
+ */
 export function outcome(work: Promise<unknown>): Promise<string> {
   return work.then(
     () => 'done',
@@ -81,7 +83,7 @@ export function openLab(options: LabOptions): Promise<TablesTree> {
   return TablesTree.open(runner === undefined ? base : { ...base, runner });
 }
 
-/** Flushes records as the engine does: from a memtable. */
+/** Flushes records through a memtable, as the engine does. */
 export async function flushMemtable(
   tree: Tree,
   list: readonly StoredRecord[],
@@ -104,9 +106,9 @@ export async function flushMemtable(
   await tree.flush(new CompactedRun(memtable, compactRevision), applied);
 }
 
-/** A row of flushes with a compaction now and then, whose content after each flush is known. */
+/** A sequence of flushes and occasional compactions, with the expected contents after each flush. */
 export class History {
-  /** All that was written up to flush n, by n. */
+  /** Element n holds all records written up to flush n. */
   readonly contents: StoredRecord[][] = [[]];
   readonly compactions: number[] = [0];
   readonly batches: StoredRecord[][] = [];
@@ -133,7 +135,7 @@ export class History {
     return this.batches.length;
   }
 
-  /** Flushes all there is; `onFlushed` after each. */
+  /** Flushes every batch and calls `onFlushed` after each. */
   async run(tree: TablesTree, onFlushed: (index: number) => void): Promise<void> {
     for (let index = 1; index <= this.flushes; index++) {
       const list = this.batches[index - 1]!;
@@ -146,7 +148,10 @@ export class History {
     }
   }
 
-  /** Everything between what must be kept and what was ever written, in order, as of flush `index`. */
+  /**
+   * Asserts that `found` is sorted, includes every record that must survive compaction, and has only records
+   * written up to flush `index`.
+   */
   assertContent(found: readonly StoredRecord[], index: number, compactRevision: number, what: string): void {
     for (let i = 1; i < found.length; i++)
       assert.ok(compareRecords(found[i - 1]!, found[i]!) < 0, `${what}: order`);

@@ -1,4 +1,7 @@
-/** The verifier: nothing to say of sound tables; every flipped byte, cut, swapped or lying part of others is found, at its place. */
+/**
+ * Tests the table verifier. It reports nothing for valid tables, and locates every flipped byte, truncation,
+ * swap and inconsistent section.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -148,17 +151,18 @@ test('a part that cannot be read is told, and the rest is checked', async () => 
   const disk = new MemoryDisk();
   const records = hardRecords(seeded(3), { keys: 900, versions: 6, valueBytes: 1500 });
   const info = await build(disk, '', records, { ...OPTIONS, blockSizeBytes: 4096 });
-  // Footer, three sections, then windows of 1 MiB and, when one fails, its first block.
+  // The verifier reads the footer, three sections, then 1 MiB windows. If a window fails, it reads the
+  // window's first block.
   for (let nth = 1; nth <= 6; nth++) {
     disk.failRead(nth);
     const damages = await verifyTable(disk, PATH, info);
-    // A window that fails once can be read in smaller pieces.
+    // After a failed window read, the verifier retries in smaller pieces.
     assert.is(damages.length, nth <= 4 ? 1 : 0, `read ${nth}`);
     if (nth <= 4) assert.match(damages[0]!.problem, /cannot be read/);
   }
 });
 
-/** A disk one region of which can't be read. */
+/** Wraps a disk so that every read that covers offset `at` fails. */
 function withBadSector(disk: MemoryDisk, at: number): Disk {
   const open: Disk['open'] = async (path, mode) => {
     const file = await disk.open(path, mode);
@@ -208,7 +212,7 @@ interface Parts {
   properties: Uint8Array;
 }
 
-/** Puts a table together again with right checksums, whatever its parts say. */
+/** Reassembles a table with valid checksums, even if its parts are inconsistent. */
 function assemble(parts: Parts, change: Partial<TableFooter> = {}): Uint8Array {
   const { blocks, filter, index, properties } = parts;
   const indexOffset = blocks.length + filter.length;
@@ -294,7 +298,7 @@ function changedProperties(change: Partial<TableInfo>): Lie {
   };
 }
 
-/** Changes one byte of a payload, counted from its end when negative. */
+/** Returns a mutation that changes one payload byte. A negative `at` counts from the payload's end. */
 function changedByte(block: number, at: number, mask: number): Lie {
   return (parts) => {
     const { offset, rawLength } = rowsOf(parts)[block]!;
@@ -393,7 +397,7 @@ test('any change of a payload whose checksums were made right is found, or is an
     });
     if (damages.length > 0) found++;
   }
-  // Most bytes are those of values, which nothing else tells about.
+  // Most bytes belong to values, where only the checksum could reveal a change.
   assert.ok(found > 30 && found < 200, `${found}`);
 });
 
@@ -440,7 +444,7 @@ test('a compressed block that does not decompress is found', async () => {
   const rows = rowsOf(parts);
   const block = rows.findIndex(({ offset, length }) => parts.blocks[offset + length - 5] === 1);
   assert.ok(block >= 0);
-  // A match before there is anything to match.
+  // Start the LZ4 block with a match, which has no earlier output to copy.
   parts.blocks[rows[block]!.offset + 4] = 0;
   resealBlock(parts, block);
   await replace(disk, assemble(parts));

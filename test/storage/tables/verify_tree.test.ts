@@ -1,4 +1,7 @@
-/** The offline check of a tree of tables: sound trees are sound, every damage is told with file, offset and keys, what a crash left is a note. */
+/**
+ * Tests offline verification of a `TablesTree`. A valid tree has no findings. Corruption is reported with
+ * file, offset and keys. Crash leftovers are only notes.
+ */
 
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/record.ts';

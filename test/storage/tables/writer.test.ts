@@ -1,4 +1,7 @@
-/** Tables are written as they are read: blocks, sections, bounds, filters; and a failing disk leaves nothing behind. */
+/**
+ * Tests that a table's blocks, sections, bounds and filter read back as written, and that a disk failure
+ * leaves no file behind.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -65,7 +68,7 @@ async function inBothDisks(run: (disk: Disk, directory: string) => Promise<void>
   }
 }
 
-/** What the table should say of itself. */
+/** Returns the properties expected of a table with these records. */
 function expectedProperties(records: StoredRecord[]): Partial<TableInfo> {
   const revisions = records.map((record) => record.modRevision);
   return {

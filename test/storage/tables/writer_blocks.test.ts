@@ -1,4 +1,7 @@
-/** Blocks as they are packed and read in WebAssembly: every record is found at every revision, and hostile bytes never lead a reader out of its bounds. */
+/**
+ * Tests block encoding and decoding in WebAssembly. Every record is found at every revision, and malformed
+ * input never causes an out-of-bounds access.
+ */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareKeys, type StoredRecord } from '../../../src/record.ts';
@@ -18,7 +21,7 @@ const KEY_BUFFER = 400 * 1024;
 const DESCRIPTOR_AT = 390 * 1024;
 const LOOKED_FOR = 500 * 1024;
 
-/** Packs records into one block, as many as fit; gives its payload and how many there are. */
+/** Packs as many records as fit into one block. Returns its payload and record count. */
 function packOne(
   records: StoredRecord[],
   blockSizeBytes: number,
@@ -31,7 +34,7 @@ function packOne(
     assert.is(builder.addRecord(records[count]!), ADDED);
     count++;
   }
-  // The record that closed the block lies in the next one.
+  // The record that closed the block belongs to the next block.
   if (builder.blockCount > 0) count--;
   builder.finishBlock();
   const start = builder.blockU32(0, BLOCK.start);
@@ -67,7 +70,10 @@ function seek(
   };
 }
 
-/** What a search of these records alone must answer: 0 not here, 1 found, 2 perhaps in the next block. */
+/**
+ * Returns the expected seek result for a block of these records: 0 absent, 1 found, 2 possibly in the next
+ * block.
+ */
 function modelSeek(
   records: StoredRecord[],
   key: Uint8Array,
@@ -142,7 +148,7 @@ test('a block ends at 1024 entries and at 16 KiB of keys', () => {
   );
 });
 
-/** Reads a payload every way there is; what is written must stay inside the places that were given. */
+/** Passes a payload to every block reader and asserts that none writes outside its output buffers. */
 function readHostile(payload: Uint8Array): void {
   const { u8 } = decoder;
   const guards = [

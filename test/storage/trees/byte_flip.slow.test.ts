@@ -1,7 +1,8 @@
 /**
- * Damage to every byte of a tree's files, as far as the time goes, small files first: see byte_flip.test.ts.
+ * The exhaustive version of byte_flip.test.ts. Corrupts every byte of a tree's files, smallest file first,
+ * until the time budget runs out.
  *
- * KVORUM_FLIP_MS: for how long at most, per tree.
+ * KVORUM_FLIP_MS: the time budget per tree.
  */
 
 import * as assert from 'uvu/assert';
@@ -15,10 +16,12 @@ import type { TreeOptions, TreeSubject } from './tree_subject.ts';
 
 const BUDGET_MS = timeBudgetMs(90_000, 'KVORUM_FLIP_MS');
 
-/** So many whatever the time: a slow machine is no fault. */
+/**
+ * Run at least this many cases regardless of the time budget, so that a slow machine does not fail the test.
+ */
 const LEAST_DAMAGES = 200;
 
-/** Small tables: blocks, levels and files to be mixed up. */
+/** Small tables produce several blocks, levels and files to swap. */
 const manyFiles = (subject: TreeSubject): TreeOptions => ({ ...subject.smallOptions, tableSizeBytes: 3_000 });
 
 for (const subject of chosen(PORT_SUBJECTS)) {
@@ -29,7 +32,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
     let played = 0;
     const leastOfFile = Math.ceil(LEAST_DAMAGES / files.length);
     for (const [i, [file, bytes]] of files.entries()) {
-      // What a file does not use of its share of the time is left to the larger ones after it.
+      // A file's unused share of the time budget goes to the larger files after it.
       const share = performance.now() + (until - performance.now()) / (files.length - i);
       const offsets = spreadOrder(bytes.length).map((at) => at - 1);
       const damages = damagesOf(specimen, file, offsets, 2);

@@ -1,8 +1,9 @@
 /**
- * Damage to the files of a tree: flipped bits, cuts, garbage at the end, blocks and files in each other's place. Every read gives what was written or says CORRUPT;
- * the offline checker sees it all. This file takes a sample of every section of every file; byte_flip.slow.test.ts takes all bytes.
+ * Corrupts a tree's files with bit flips, truncation, trailing garbage and swapped blocks and files. Every
+ * read must return the correct data or throw CORRUPT, and the offline checker must detect every case. This
+ * test samples each section of each file; byte_flip.slow.test.ts covers all bytes.
  *
- * KVORUM_FLIPS: bytes a file.
+ * KVORUM_FLIPS: the number of bytes to flip per file.
  */
 
 import * as assert from 'uvu/assert';
@@ -16,7 +17,7 @@ import type { TreeOptions, TreeSubject } from './tree_subject.ts';
 const FLIPS = Number(process.env['KVORUM_FLIPS'] ?? 60);
 const MAX_FILES = 4;
 
-/** Small tables: blocks, levels and files to be mixed up. */
+/** Small tables produce several blocks, levels and files to swap. */
 const manyFiles = (subject: TreeSubject): TreeOptions => ({ ...subject.smallOptions, tableSizeBytes: 3_000 });
 
 for (const subject of chosen(PORT_SUBJECTS)) {
@@ -44,7 +45,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
 }
 
 test('a tree that does not look at checksums is found out', async () => {
-  // Reads the newest checkpoint as if its damage were not there: the harness must say so.
+  // This subject's offline checker never reports corruption, so the harness must fail.
   const blind: TreeSubject = { ...TABLES_TREE, check: async () => [] };
   const specimen = await specimenOf(blind, {}, new Workload(4, 5, 40));
   const [file] = specimen.files.keys();

@@ -1,6 +1,7 @@
 /**
- * Values that say whose they are: `id:u32 version:u32 length:u32 crc:u32 filler`, little-endian; crc covers the three words before it and the filler. A value in the wrong place, of
- * the wrong version, cut or changed is told from the right one.
+ * Self-verifying values: `id:u32 version:u32 length:u32 crc:u32 filler`, little-endian. The crc covers the
+ * three preceding words and the filler. This detects a value that is truncated, modified, or belongs to
+ * another key or version.
  */
 import { crc32 } from 'node:zlib';
 
@@ -34,7 +35,9 @@ function checksum(value: Uint8Array): number {
   return crc32(value.subarray(HEADER_BYTES), crc32(value.subarray(0, 12)));
 }
 
-/** What is wrong with a value that should be version `version` of key `id`; undefined when nothing is. */
+/**
+ * Checks that `value` is version `version` of key `id`. Returns the problem, or undefined if there is none.
+ */
 export function problemOf(value: Uint8Array, id: number, version: number): string | undefined {
   if (value.length < HEADER_BYTES) return `${value.length} B`;
   const view = new DataView(value.buffer, value.byteOffset, value.byteLength);

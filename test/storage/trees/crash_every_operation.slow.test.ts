@@ -1,7 +1,11 @@
 /**
- * A power cut at every operation of a tree's disk under every rule of loss, with second cuts during the recovery, and every operation failing with EIO, ENOSPC and for good.
+ * Cuts the power at every disk operation of a tree under every loss rule, and again during recovery. Also
+ * fails every operation with EIO, with ENOSPC and permanently.
  *
- * KVORUM_CRASH_MS: for how long at most, per tree and kind of fault (what is met first is spread over the whole work); KVORUM_CRASH_FLUSHES: how much work.
+ * KVORUM_CRASH_MS: the time budget per tree and fault kind. The first cases are spread over the whole
+ * workload.
+ *
+ * KVORUM_CRASH_FLUSHES: the number of flushes in the workload.
  */
 
 import * as assert from 'uvu/assert';
@@ -13,7 +17,7 @@ import { Workload } from './crash_workload.ts';
 import { chosen, PORT_SUBJECTS } from './subjects_here.ts';
 
 const BUDGET_MS = timeBudgetMs(40_000, 'KVORUM_CRASH_MS');
-/** Small enough for every one of its operations to be cut under every rule, each time. */
+/** Small enough that every test run cuts the power at every operation under every loss rule. */
 const SMALL_WORK = new Workload(3, 10, 16);
 const workload = new Workload(2, Number(process.env['KVORUM_CRASH_FLUSHES'] ?? 12), 40);
 

@@ -1,8 +1,9 @@
 /**
- * A power cut at the operations of a tree's disk, a second one during the recovery, and operations that fail: nothing acknowledged is lost, nothing half written shows.
- * This file takes samples; crash_every_operation.slow.test.ts takes them all.
+ * Tests a tree under power cuts, second power cuts during recovery and failing disk operations. No
+ * acknowledged write may be lost and no partial write may be visible. This test samples the operations;
+ * crash_every_operation.slow.test.ts covers them all.
  *
- * KVORUM_CRASH_CUTS: how many of each.
+ * KVORUM_CRASH_CUTS: the number of samples per fault kind.
  */
 
 import * as assert from 'uvu/assert';
@@ -38,7 +39,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
   }
 }
 
-/** Runs the whole of the power cuts on a tree whose disk answers some operations without doing them. */
+/** Runs all power cuts against a tree whose disk acknowledges some operations without performing them. */
 async function cutsOnLazyDisk(lazy: Partial<Disk>): Promise<string> {
   const subject: TreeSubject = {
     ...TABLES_TREE,

@@ -1,8 +1,9 @@
 /**
- * Cuts a tree's work short at every operation of its disk, and looks at what is there afterwards.
+ * Crashes a tree's workload at every disk operation and checks the recovered state.
  *
- * The work runs once, on a disk that is forked before each of its operations; each fork is a power cut at that operation, to be had under every rule of loss.
- * For failing operations, which the tree must live through, the work runs anew for each.
+ * The workload runs once, and the disk is forked before each operation. Each fork represents a power cut at
+ * that operation and works with any loss rule. For I/O failures, which the tree must survive, the workload
+ * runs again for each operation.
  */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -19,14 +20,14 @@ import { assertContent, ReadChecker, stateAt } from './tree_checks.ts';
 import { type OpenTree, TREE_PATH, type TreeOptions, type TreeSubject } from './tree_subject.ts';
 
 export interface Cut {
-  /** Number of the operation that did not take place. */
+  /** The number of the operation that the crash prevents. */
   readonly at: number;
   readonly operation: string;
   readonly disk: MemoryDisk;
   readonly progress: Progress;
 }
 
-/** One in so many recoveries also works on. */
+/** One in this many recoveries is followed by more writes. */
 const GO_ON_EVERY = 3;
 const NOTHING: Progress = { acknowledged: 0, begun: 0, compactions: [] };
 
@@ -37,7 +38,7 @@ export async function freshDisk(): Promise<MemoryDisk> {
   return disk;
 }
 
-/** Life of one tree: its ports end with it. */
+/** One incarnation of a tree. Ending it also stops its timers. */
 class Life {
   readonly ports = new HarnessPorts();
   opened: OpenTree | undefined;
@@ -53,7 +54,9 @@ class Life {
   }
 }
 
-/** Every moment of the work, opening and closing included. */
+/**
+ * Runs the workload and returns a crash point for every disk operation, including those of open and close.
+ */
 export async function cutsOf(subject: TreeSubject, options: TreeOptions, workload: Workload): Promise<Cut[]> {
   const disk = await freshDisk();
   const cuts: Cut[] = [];
@@ -83,8 +86,8 @@ export interface Trial {
 }
 
 /**
- * The power goes at a cut; then everything acknowledged must be there. `again`: so often the power goes a second time, at operations spread over the recovery. Gives
- * the number of recoveries.
+ * Simulates a power cut at a crash point and checks that all acknowledged data survives. `again` is the
+ * number of second power cuts, spread over the recovery's operations. Returns the number of recoveries.
  */
 export async function checkCut(
   trial: Trial,
@@ -113,7 +116,10 @@ export async function checkCut(
   }
 }
 
-/** Opens what a crash left, checks it, and works on. Gives the disk as it was before each operation of the opening where `forking`. */
+/**
+ * Opens and checks the tree after a crash, and sometimes continues writing. If `forking` is true, returns a
+ * fork of the disk from before each operation of the open.
+ */
 async function recover(
   trial: Trial,
   disk: MemoryDisk,
@@ -148,7 +154,7 @@ async function recover(
   return forks;
 }
 
-/** Flushes, compacts, reads, closes, is found whole, and opens once more. */
+/** Flushes, compacts, reads, closes, verifies and reopens the recovered tree. */
 async function goOn(
   trial: Trial,
   disk: MemoryDisk,
@@ -186,8 +192,11 @@ async function goOn(
 export type Fault = 'EIO' | 'ENOSPC' | 'power';
 
 /**
- * The nth operation fails ('EIO': that one; 'ENOSPC': from then on the disk is full; 'power': it and all after it). The tree must say so clearly, go on giving right answers
- * or errors, close, and hold everything acknowledged when it is opened again: after a restart of the process, and after a power cut.
+ * Injects a fault at disk operation `at`. 'EIO' fails only that operation, 'ENOSPC' makes the disk full from
+ * then on, and 'power' fails it and all later ones.
+ *
+ * The tree must report a clear error, never return wrong data, and close. It must reopen with all
+ * acknowledged data, both after a process restart and after a power cut.
  */
 export async function checkFault(trial: Trial, fault: Fault, at: number, seed: number): Promise<void> {
   const { subject, options, workload } = trial;
@@ -230,12 +239,15 @@ const CLEAR = new Set(['NO_SPACE', 'IO', 'STORAGE_FAILED', 'CLOSED', 'UNAVAILABL
 
 function assertClear(error: unknown): void {
   const isClear = (error instanceof KvError || error instanceof DiskError) && CLEAR.has(error.code);
-  // Bytes that the disk does not give are told as damage, but not those that are wrong.
+  // Accept a corruption error caused by a failed read, but not one caused by wrong bytes.
   const isUnreadable = error instanceof KvError && error.details['diskError'] !== undefined;
   if (!isClear && !isUnreadable) throw error;
 }
 
-/** A tree that has met a fault answers rightly, as of the last acknowledged flush or the one begun, or says that it failed. */
+/**
+ * Asserts that after a fault the tree either reports a failure or returns correct data, as of the last
+ * acknowledged flush or the one in flight.
+ */
 async function assertStillRight(
   trial: Trial,
   { tree }: OpenTree,
@@ -263,7 +275,7 @@ async function assertStillRight(
   throw new Error(problems.join('\nnor\n'));
 }
 
-/** The numbers 1 to `total`, spread over the whole first, closer and closer. */
+/** Returns the numbers 1 to `total`, ordered so that any prefix is spread over the whole range. */
 export function spreadOrder(total: number): number[] {
   const place = (at: number): number => (at * 0.618034) % 1;
   return Array.from({ length: total }, (_, i) => i + 1).sort((a, b) => place(a) - place(b));

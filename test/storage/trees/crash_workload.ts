@@ -1,4 +1,7 @@
-/** A fixed piece of work for a tree, cut short in the crash tests: flushes of every shape, compactions, checkpoints, installs. */
+/**
+ * A deterministic tree workload for the crash tests: flushes of every shape, compactions, checkpoints and
+ * installs.
+ */
 import type { StoredRecord } from '../../../src/record.ts';
 import { seeded } from '../../seeded.ts';
 import { RecordModel } from '../record_model.ts';
@@ -24,11 +27,11 @@ type Step =
   | { readonly type: 'compact'; readonly revision: number }
   | { readonly type: 'checkpoint' | 'settle' };
 
-/** How far the work has come, as of an operation of the disk. */
+/** The workload's progress at a given disk operation. */
 export interface Progress {
   /** The last flush that was acknowledged as durable. */
   readonly acknowledged: number;
-  /** The last flush that had begun. */
+  /** The last flush that started. */
   readonly begun: number;
   readonly compactions: readonly { readonly index: number; readonly revision: number }[];
 }
@@ -38,7 +41,9 @@ export class Workload {
   readonly #steps: Step[] = [];
   readonly #installs: number[] = [];
 
-  /** `flushes` of up to `writes` records each, with an install when two thirds of them are done. */
+  /**
+   * Plans `flushes` flushes of up to `writes` records each, with an install two thirds of the way through.
+   */
   constructor(seed: number, flushes: number, writes: number) {
     const random = seeded(seed);
     let model = new RecordModel();
@@ -61,7 +66,7 @@ export class Workload {
     }
   }
 
-  /** Works until all is done or something fails. `progress` is up to date at every moment. */
+  /** Runs until all steps finish or one fails. Calls `progress` on every change. */
   async run(subject: TreeSubject, opened: OpenTree, progress: (now: Progress) => void): Promise<void> {
     const { tree } = opened;
     let now: Progress = { acknowledged: 0, begun: 0, compactions: [] };
@@ -103,7 +108,9 @@ export class Workload {
     }
   }
 
-  /** What may have been compacted in the content as of `index`. An install begins anew. */
+  /**
+   * Returns the highest revision that may be compacted in the contents as of `index`. An install resets it.
+   */
   compactRevision(progress: Progress, index: number): number {
     const installs = (of: number): number => this.#installs.filter((install) => install <= of).length;
     let revision = 0;

@@ -1,6 +1,6 @@
 /**
- * Damages the files of a closed tree, one damage at a time, and looks whether every read then gives what was written or KvError CORRUPT that names file and offset,
- * and whether the offline checker reports it.
+ * Corrupts the files of a closed tree, one case at a time. Every read must then return the correct data or
+ * throw a CORRUPT KvError with file and offset. The offline checker must report the corruption.
  */
 
 import * as assert from 'uvu/assert';
@@ -17,7 +17,7 @@ import { allVersions, assertAllowed, LAST_REVISION, scanToEnd } from './tree_che
 import type { Section } from './tree_subject.ts';
 import { namesIn, TREE_PATH, type TreeOptions, type TreeSubject } from './tree_subject.ts';
 
-/** A read may ask for a little more than there is, but not for what a damaged length says. */
+/** How far a read may exceed the file size. A larger read means that the tree trusted a corrupt length. */
 const READ_SLACK_BYTES = 256 * 1024;
 const MAX_RSS_BYTES = 1.5 * 1024 ** 3;
 
@@ -25,7 +25,7 @@ export type Damage =
   | { readonly type: 'flip'; readonly file: string; readonly offset: number; readonly mask: number }
   | { readonly type: 'cut'; readonly file: string; readonly sizeBytes: number }
   | { readonly type: 'append'; readonly file: string; readonly bytes: number }
-  /** A write of `length` bytes that belonged to `from` went to `to`. */
+  /** A misdirected write: `length` bytes meant for offset `from` land at offset `to`. */
   | {
       readonly type: 'misdirect';
       readonly file: string;
@@ -43,14 +43,14 @@ export type Damage =
   | { readonly type: 'replace'; readonly file: string; readonly by: string }
   | { readonly type: 'remove'; readonly file: string };
 
-/** A tree's directory at rest, and what is in it. */
+/** The directory of a closed tree, with its expected contents. */
 export interface Specimen {
   readonly subject: TreeSubject;
   readonly options: TreeOptions;
   readonly disk: MemoryDisk;
   readonly model: RecordModel;
   readonly compactRevision: number;
-  /** Paths and contents of its files. */
+  /** File contents by path. */
   readonly files: ReadonlyMap<string, Uint8Array>;
 }
 
@@ -127,7 +127,7 @@ async function rewrite(disk: MemoryDisk, path: string, offset: number, bytes: Ui
   await file.close();
 }
 
-/** True when the damage was met and told; throws for anything but CORRUPT with a file and an offset. */
+/** Returns true for a CORRUPT error with a file and an offset. Throws for any other error. */
 function isTold(error: unknown): true {
   if (!(error instanceof KvError) || error.code !== 'CORRUPT') throw error;
   const { file, offset } = error.details;
@@ -136,7 +136,10 @@ function isTold(error: unknown): true {
   return true;
 }
 
-/** Reads everything in every way. Gives how many reads told of damage; wrong data throws. */
+/**
+ * Reads all data through every read method. Returns the number of reads that reported corruption. Throws on
+ * wrong data.
+ */
 async function readEverything(specimen: Specimen, tree: Tree): Promise<number> {
   const { model, compactRevision } = specimen;
   let told = 0;
@@ -201,13 +204,17 @@ async function readEverything(specimen: Specimen, tree: Tree): Promise<number> {
 
 export interface Outcome {
   readonly refused: boolean;
-  /** Reads that told of the damage. */
+  /** The number of reads that reported the corruption. */
   readonly told: number;
-  /** What the offline checker found. */
+  /** The number of findings from the offline checker. */
   readonly found: number;
 }
 
-/** Plays one damage. @throws for wrong data, any other error than CORRUPT, oversized reads, and damage that the checker does not see. */
+/**
+ * Applies one corruption and checks how the tree handles it.
+ * @throws on wrong data, an error other than CORRUPT, an oversized read, or corruption that the checker
+ * misses.
+ */
 export async function checkDamage(specimen: Specimen, damage: Damage): Promise<Outcome> {
   const { subject, options } = specimen;
   const ports = new HarnessPorts();
@@ -258,7 +265,10 @@ async function openAndRead(
   }
 }
 
-/** Damage of every kind to one file: flips at `offsets`, cuts at every section's edges, and what else can happen to blocks and files. */
+/**
+ * Returns corruptions of every kind for one file: bit flips at `offsets`, truncation at every section
+ * boundary, and block-level and file-level faults.
+ */
 export function damagesOf(
   specimen: Specimen,
   file: string,
@@ -272,7 +282,7 @@ export function damagesOf(
     type: 'flip',
     file,
     offset,
-    // Single bits in turn, and now and then all of them.
+    // Cycle through the single bits, and flip all bits in every ninth case.
     mask: i % 9 === 8 ? 0xff : 1 << (i % 8),
   }));
   const edges = new Set([0, 1, bytes.length - 1, Math.floor(bytes.length / 2)]);
@@ -300,7 +310,7 @@ export function damagesOf(
   return damages;
 }
 
-/** Blocks of equal length in each other's place. */
+/** Returns corruptions that swap two blocks of equal length. */
 function swaps(file: string, bytes: Uint8Array, sections: readonly Section[]): Damage[] {
   const damages: Damage[] = [];
   for (let i = 0; i < sections.length && damages.length < 8; i++) {
@@ -315,7 +325,10 @@ function swaps(file: string, bytes: Uint8Array, sections: readonly Section[]): D
   return damages;
 }
 
-/** About `count` offsets: every byte near the ends and the sections' edges first, then evenly spread. All of them when there are no more. */
+/**
+ * Samples about `count` offsets: first those near the file's ends and section boundaries, then evenly spaced
+ * ones. Returns all offsets if the file has at most `count` bytes.
+ */
 export function stratified(bytes: Uint8Array, sections: readonly Section[], count: number): number[] {
   const total = bytes.length;
   if (total <= count) return Array.from({ length: total }, (_, i) => i);

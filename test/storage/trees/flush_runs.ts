@@ -1,4 +1,7 @@
-/** Records as a tree gets them: from a list, or lying in the memory of a frozen memtable, which is used for something else as soon as the flush has ended. */
+/**
+ * Flushes records to a tree from a list or from a frozen memtable. The memtable's memory is reused as soon as
+ * the flush ends.
+ */
 
 import type { AppliedState, StoredRecord } from '../../../src/record.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
@@ -17,7 +20,10 @@ function put(memtable: Memtable, record: StoredRecord): void {
   memtable.put(key, value, modRevision, createRevision, version, subRevision, flags, lease, expiresAtMs);
 }
 
-/** Flushes records, given in the order in which they were written. Versions superseded at or below `compactRevision` may be left out. */
+/**
+ * Flushes records, given in the order in which they were written. Versions superseded at or below
+ * `compactRevision` may be left out.
+ */
 export async function flushRecords(
   tree: Tree,
   records: readonly StoredRecord[],
@@ -32,7 +38,7 @@ export async function flushRecords(
     for (const record of records) put(memtable, record);
     await tree.flush(new CompactedRun(memtable, compactRevision), applied);
   } finally {
-    // Whoever still looked at it would see other bytes.
+    // Overwrite the memory to expose any reference that outlives the flush.
     memtable.reset();
     for (let i = 1; i < 64; i++) memtable.put(Uint8Array.of(0xee), JUNK, i, 0, 0, 0, 0, 0n, 0);
     pool.release(memtable);

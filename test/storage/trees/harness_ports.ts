@@ -1,6 +1,7 @@
 /**
- * Ports for runs that must be repeatable: time is virtual and moves by a fixed step whenever it is asked for, so that work cut into slices of time is cut at the
- * same places every time; timers run one a turn, earliest first, as soon as nothing else is due.
+ * Deterministic ports. The virtual clock advances by a fixed step on every read, so time-sliced work always
+ * yields at the same points. Timers fire when no other work is ready, earliest first and one per event loop
+ * turn.
  */
 import type { Ports, TimerHandle } from '../../../src/ports.ts';
 import { seeded } from '../../seeded.ts';
@@ -42,7 +43,7 @@ export class HarnessPorts implements Ports {
     this.random = { next, bytes: (count) => new Uint8Array(count).map(() => Math.floor(next() * 256)) };
   }
 
-  /** As when the process ends: nothing that waits for time is called any more. */
+  /** Drops all current and future timers, as a process exit would. */
   stop(): void {
     this.#stopped = true;
     this.#timers.clear();

@@ -1,9 +1,12 @@
 /**
- * A long run of one tree on the real disk, outside CI: loads, overwrites, deletes, compacts, scans and opens it again, and verifies every value.
+ * A soak test of one tree on the real disk, run outside CI. It loads, overwrites, deletes, compacts, scans
+ * and reopens the tree, and verifies every value.
  *
- *     node --max-old-space-size=1024 build/test/storage/trees/large_run.js --gigabytes 10 --path DIR [--tree NAME] [--value-bytes 1024] [--memtable-mib 64] [--seed 1] [--keep]
+ *     node --max-old-space-size=1024 build/test/storage/trees/large_run.js --gigabytes 10 --path DIR
+ *         [--tree NAME] [--value-bytes 1024] [--memtable-mib 64] [--seed 1] [--keep]
  *
- * DIR must not exist; it is removed at the end unless --keep is given. Prints one line a phase: time, rate, write and space amplification; exits with 1 when anything read was wrong.
+ * DIR must not exist. It is removed at the end unless --keep is given. Prints one line per phase with time,
+ * rate, and write and space amplification. Exits with 1 if any read returned wrong data.
  */
 import { readFileSync } from 'node:fs';
 import { mkdir, readdir, rm, stat } from 'node:fs/promises';
@@ -23,7 +26,7 @@ const MIB = 1024 * 1024;
 const GIB = 1024 * MIB;
 const LAST_REVISION = Number.MAX_SAFE_INTEGER;
 const DEAD = 0x8000_0000;
-/** Revisions kept behind the newest one. */
+/** The number of past revisions that compaction retains. */
 const HISTORY = 10_000;
 const MAX_PROBLEMS = 10;
 
@@ -52,7 +55,7 @@ class LargeRun {
   readonly #random = seeded(numberOf('seed', 0));
   readonly #pool = new MemtablePool({ sizeBytes: numberOf('memtable-mib', 1) * MIB }, 2);
   readonly #disk = new NodeDisk();
-  /** The version of each key; DEAD is set for one that was deleted. */
+  /** The version of each key, with the `DEAD` bit set if the key is deleted. */
   readonly #versions: Uint32Array;
   #opened: OpenTree;
   #memtable = this.#pool.acquire();
@@ -110,7 +113,7 @@ class LargeRun {
     if (this.#memtable.full) await this.flush();
   }
 
-  /** Hands the memtable over; waits only for the flush before. */
+  /** Waits for the previous flush, then starts flushing the memtable in the background. */
   async flush(): Promise<void> {
     await this.#flushing;
     const memtable = this.#memtable;
@@ -147,7 +150,7 @@ class LargeRun {
     await this.#opened.tree.close();
   }
 
-  /** Reads random keys. Gives the bytes read. */
+  /** Reads and verifies random keys. Returns the number of bytes read. */
   async verifyGets(count: number): Promise<number> {
     let bytes = 0;
     for (let i = 0; i < count; i++) {
@@ -160,7 +163,7 @@ class LargeRun {
     return bytes;
   }
 
-  /** Reads everything, in key order. */
+  /** Scans and verifies all keys. Returns the number of bytes read. */
   async verifyScan(reverse: boolean): Promise<number> {
     let bytes = 0;
     let next = reverse ? this.keys - 1 : 0;
@@ -230,7 +233,10 @@ function keyOf(id: number): Uint8Array {
   return Buffer.from(`\u0001key-${String(id).padStart(10, '0')}`, 'latin1');
 }
 
-/** Bytes that this process (with all its threads) has handed to write calls; 0 where the system does not tell. */
+/**
+ * Returns the bytes that all threads of this process have passed to write calls, or 0 if the OS does not
+ * report it.
+ */
 function bytesToDisk(): number {
   if (process.platform !== 'linux') return 0;
   return Number(/^wchar: (\d+)$/m.exec(readFileSync('/proc/self/io', 'utf8'))?.[1] ?? 0);
@@ -240,7 +246,7 @@ async function sizeBelow(path: string): Promise<number> {
   let total = 0;
   for (const entry of await readdir(path, { withFileTypes: true, recursive: true })) {
     if (!entry.isFile()) continue;
-    // A compaction may have removed it meanwhile.
+    // A compaction may have removed the file since the listing.
     const stats = await stat(join(entry.parentPath, entry.name)).catch(() => undefined);
     total += stats?.size ?? 0;
   }

@@ -1,5 +1,6 @@
 /**
- * A tree whose disk never has room for a whole merge: it compacts in parts, and must answer, survive power cuts and come to order as any other.
+ * Tests a tree whose disk never has space for a whole merge, so it compacts in parts. It must still read
+ * correctly, survive power cuts and finish compacting.
  */
 import * as assert from 'uvu/assert';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
@@ -15,7 +16,7 @@ const TABLE_BYTES = 10 * KIB;
 const SEEDS = 2;
 const CUTS = 15;
 
-/** Room for a flush and two tables. */
+/** The disk always reports just enough free space for one flush and two tables. */
 const LITTLE_ROOM: TreeSubject = {
   ...TABLES_TREE,
   name: 'tables tree with little room',

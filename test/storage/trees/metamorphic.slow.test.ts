@@ -1,7 +1,7 @@
 /**
- * The same as metamorphic.test.ts, longer: large flushes, values of megabytes, and many sets of options.
+ * A longer version of metamorphic.test.ts, with large flushes, multi-megabyte values and many option sets.
  *
- * KVORUM_TREE_MS: for how long, per tree; KVORUM_TREE_SEED: the first seed.
+ * KVORUM_TREE_MS sets the time budget per tree. KVORUM_TREE_SEED sets the first seed.
  */
 import { firstSeed, timeBudgetMs } from '../../budget.ts';
 import { test } from '../../suite.ts';

@@ -1,7 +1,9 @@
 /**
- * Random programs of flushes, compactions, checkpoints, snapshots, installs, restarts and reads: every tree, with whatever options, must answer as the plain model does.
+ * Runs random programs of flushes, compactions, checkpoints, snapshots, installs, restarts and reads. Every
+ * tree must match the reference model under any options.
  *
- * KVORUM_TREE_SEEDS: how many seeds; KVORUM_TREE_SEED: only this one; KVORUM_TREE_PROGRAM: the program that a failure printed.
+ * KVORUM_TREE_SEEDS sets the number of seeds. KVORUM_TREE_SEED runs a single seed. KVORUM_TREE_PROGRAM
+ * replays the program that a failure printed.
  */
 
 import * as assert from 'uvu/assert';

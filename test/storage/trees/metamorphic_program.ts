@@ -1,6 +1,6 @@
 /**
- * Random programs for a tree. An operation carries the seed of its own content and makes sense wherever it stands, so that a program stays one when operations
- * are taken out of it: that is how a failing one is made small.
+ * Generates random programs of tree operations. Each operation has its own seed and is valid at any position,
+ * so a failing program can be shrunk by removing operations.
  */
 
 import { seeded } from '../../seeded.ts';
@@ -8,9 +8,9 @@ import { WRITE_SHAPES, type WriteShape } from './random_records.ts';
 import { pick } from './tree_subject.ts';
 
 export type Operation =
-  /** `during`: rounds of reads while the flush is under way. */
+  /** `during` is the number of read rounds to run while the flush is in flight. */
   | { type: 'flush'; seed: number; writes: number; shape: WriteShape; during: number }
-  /** At a revision so far along the way from the last compaction to the newest revision. */
+  /** `share` picks the revision: 0 is the last compact revision and 1 is the newest revision. */
   | { type: 'compact'; share: number }
   | { type: 'checkpoint' }
   | { type: 'settle' }
@@ -21,18 +21,18 @@ export type Operation =
   | { type: 'snapshotPages'; pages: number; pageBytes: number }
   /** Reads the oldest snapshot to its end and releases it. */
   | { type: 'snapshotEnd'; pageBytes: number }
-  /** `fails`: its stream breaks after so many pages; -1: never. */
+  /** The install's stream throws after `fails` pages, or never if `fails` is -1. */
   | { type: 'install'; seed: number; writes: number; shape: WriteShape; pageRecords: number; fails: number };
 
 export interface ProgramSize {
   readonly operations: number;
-  /** Records of one flush, at most. */
+  /** The maximum number of records per flush. */
   readonly writes: number;
-  /** Values of megabytes and keys of 64 KiB, too. */
+  /** Whether to include multi-megabyte values and 64 KiB keys. */
   readonly huge: boolean;
 }
 
-/** Of megabytes each. */
+/** The limit on writes in the 'huge' shape, whose values are megabytes each. */
 const HUGE_WRITES = 12;
 
 export function randomProgram(seed: number, size: ProgramSize): Operation[] {
@@ -84,7 +84,8 @@ function randomShape(random: () => number, size: ProgramSize): WriteShape {
 }
 
 /**
- * The shortest program found by taking out runs of operations, longest first, for which `fails` still says true; gives up looking after `attempts` programs.
+ * Shrinks a program by removing ranges of operations, longest first, as long as `fails` returns true. Tries
+ * at most `attempts` candidates and returns the shortest failing one.
  */
 export async function shrink(
   program: readonly Operation[],

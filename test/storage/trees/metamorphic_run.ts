@@ -1,4 +1,4 @@
-/** Runs a random program against a tree and holds every answer against a plain model. */
+/** Runs a random program against a tree and compares every result with a reference model. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { copyRecord, type StoredRecord } from '../../../src/record.ts';
@@ -34,7 +34,7 @@ class ProgramRun {
   #open: OpenTree;
   readonly #history = new History();
   #index = 0;
-  /** What was flushed, whether or not it is durable. */
+  /** All flushed records, durable or not. */
   #model = new RecordModel();
   #compactRevision = 0;
   #snapshots: HeldSnapshot[] = [];
@@ -90,7 +90,7 @@ class ProgramRun {
     await this.#open.tree.close();
   }
 
-  /** After a failure: whatever can still be given back. */
+  /** Releases the snapshots and closes the tree after a failure. */
   async abandon(): Promise<void> {
     for (const { snapshot } of this.#snapshots) snapshot.release();
     await this.#open.tree.close();
@@ -111,7 +111,7 @@ class ProgramRun {
     const flushing = flushRecords(tree, records, stateAt(this.#index), from, this.#compactRevision);
     let reading: Promise<void> = Promise.resolve();
     if (operation.during > 0) reading = this.#reads([before, after], operation.seed, operation.during);
-    // Both, so that neither fails unheard.
+    // Wait for both, so that neither causes an unhandled rejection.
     const [flushed, read] = await Promise.allSettled([flushing, reading]);
     if (flushed.status === 'rejected') throw flushed.reason;
     if (read.status === 'rejected') throw read.reason;
@@ -197,7 +197,10 @@ async function nextPage(held: HeldSnapshot, pageBytes: number): Promise<boolean>
   return page.length > 0;
 }
 
-/** Runs a program on a new tree. @throws what went wrong first, with the number of the operation. */
+/**
+ * Runs a program on a new tree.
+ * @throws the first failure, with the number of the operation.
+ */
 export async function runProgram(
   subject: TreeSubject,
   options: TreeOptions,
@@ -211,7 +214,7 @@ export async function runProgram(
     for (; at < program.length; at++) await run.step(program[at]!);
     await run.end();
   } catch (error) {
-    // A tree that failed may fail again when it is closed; the first error is the one to tell.
+    // A failed tree may fail again on close. Report only the first error.
     await run?.abandon().catch(() => undefined);
     const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
     throw new Error(`operation ${at} (${JSON.stringify(program[at])}): ${text}`);
@@ -220,7 +223,10 @@ export async function runProgram(
   }
 }
 
-/** One seed: the same program on every subject, with as many random sets of options as `variants`. What fails is printed as small as it gets. */
+/**
+ * Runs the seed's program on every subject with `variants` option sets. A failing program is shrunk and
+ * printed.
+ */
 export async function runSeed(
   subjects: readonly TreeSubject[],
   seed: number,

@@ -1,4 +1,7 @@
-/** Random writes as a state machine would make them: transactions of one revision over several keys, in shapes that are hard on blocks, tables and merges. */
+/**
+ * Generates random writes like those of the state machine: transactions that write several keys at one
+ * revision. The shapes stress blocks, tables and merges.
+ */
 import { FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
 import { bytes } from '../../bytes.ts';
 import { type RecordModel, tombstone } from '../record_model.ts';
@@ -24,13 +27,13 @@ const LAST_REVISION = Number.MAX_SAFE_INTEGER;
 
 const whole = (random: () => number, below: number): number => Math.floor(random() * below);
 
-/** Keys come from small sets, so that most of them are met again. */
+/** Picks a key from a small set, so that most keys are written more than once. */
 function keyOf(shape: WriteShape, random: () => number, model: RecordModel, i: number): Uint8Array {
   switch (shape) {
     case 'hot':
       return bytes(`\u0001hot/${whole(random, 3)}`);
     case 'prefixed': {
-      // Prefixes of each other, and long shared ones.
+      // These keys are prefixes of each other or share long prefixes.
       const depth = 1 + whole(random, 12);
       const parts = Array.from({ length: depth }, (_, level) => `part-${(level * 7) % 5}-`.repeat(2));
       return bytes(`\u0001${parts.join('/')}${whole(random, 4) === 0 ? '' : `#${whole(random, 9)}`}`);
@@ -62,7 +65,7 @@ function valueBytes(shape: WriteShape, random: () => number): number {
   return kind < 0.9 ? whole(random, 120) : whole(random, 5 * KIB);
 }
 
-/** Half of the values compress well, half do not at all. */
+/** Returns a value that is either highly compressible or incompressible, with equal probability. */
 export function randomValue(random: () => number, sizeBytes: number): Uint8Array {
   if (random() < 0.5) return new Uint8Array(sizeBytes).fill(whole(random, 256));
   const words = new Uint32Array((sizeBytes + 3) >>> 2);
@@ -102,7 +105,10 @@ function putOf(
   };
 }
 
-/** Writes transactions of together about `count` records to the model and gives the records, in the order in which they were written. */
+/**
+ * Adds random transactions with about `count` records in total to the model. Returns the records in write
+ * order.
+ */
 export function writeRandom(
   model: RecordModel,
   random: () => number,
@@ -127,7 +133,7 @@ export function writeRandom(
   return written;
 }
 
-/** A key that is there, or one close to it, or any. */
+/** Returns an existing key, a key close to an existing one, or a random key. */
 export function keyNear(model: RecordModel, random: () => number): Uint8Array {
   const { records } = model;
   if (records.length === 0 || random() < 0.1) return Uint8Array.of(1, whole(random, 256));

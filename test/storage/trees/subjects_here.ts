@@ -1,12 +1,12 @@
-/** The trees that can run on this machine. */
+/** Lists the tree implementations available on this machine. */
 import { loadOrSkip } from '../rocksdb_lab.ts';
 import { TABLES_TREE } from './tables_subject.ts';
 import { rocksDbSubject, type TreeSubject } from './tree_subject.ts';
 
-/** Those that live on the Disk port, so that crashes and damage can be played on them. */
+/** The trees that do all I/O through the Disk port, so that tests can inject crashes and corruption. */
 export const PORT_SUBJECTS: readonly TreeSubject[] = [TABLES_TREE];
 
-/** KVORUM_TREE_ONLY: those whose name contains it. */
+/** Returns the available trees. If KVORUM_TREE_ONLY is set, returns only those whose name contains it. */
 export async function subjectsHere(): Promise<TreeSubject[]> {
   const binding = await loadOrSkip();
   const all = binding === undefined ? [...PORT_SUBJECTS] : [...PORT_SUBJECTS, rocksDbSubject(binding)];

@@ -1,4 +1,4 @@
-/** The tree on Kvorum's own tables, as a subject of the random, crash and damage tests. */
+/** Adapts `TablesTree` to the randomized, crash and corruption tests. */
 import { parseTableName } from '../../../src/storage/tables/format/format.ts';
 import { MANIFEST_NAME, readManifest } from '../../../src/storage/tables/format/manifest.ts';
 import { TABLES_DIRECTORY } from '../../../src/storage/tables/table_store.ts';

@@ -1,4 +1,7 @@
-/** Asking a tree everything, and comparing the answers with plain models of what was written. Wrong answers throw; so do the tree's own errors. */
+/**
+ * Compares a tree's reads with reference models. The checks throw on wrong results and propagate the tree's
+ * own errors.
+ */
 import * as assert from 'uvu/assert';
 import {
   type AppliedState,
@@ -29,7 +32,7 @@ export function stateAt(index: number): AppliedState {
   };
 }
 
-/** What was written, flush by flush: an answer may be asked for as of any of them. */
+/** Records the writes of each flush, so that a test can get the expected contents as of any flush. */
 export class History {
   readonly #steps: { index: number; replaces: boolean; records: readonly StoredRecord[] }[] = [];
   readonly #models = new Map<number, RecordModel>();
@@ -38,7 +41,7 @@ export class History {
     this.#steps.push({ index, replaces, records });
   }
 
-  /** Forgets what came after `index` (0: everything). */
+  /** Discards the flushes after `index`. An index of 0 discards all of them. */
   rollBack(index: number): void {
     while ((this.#steps.at(-1)?.index ?? 0) > index) this.#models.delete(this.#steps.pop()!.index);
   }
@@ -47,7 +50,10 @@ export class History {
     return this.#steps.at(-1)?.index ?? 0;
   }
 
-  /** The content as of `index`: a model that belongs to the caller when `fresh`. */
+  /**
+   * Returns the model as of `index`. If `fresh` is true, the model is not cached and the caller may modify
+   * it.
+   */
   modelAt(index: number, fresh = false): RecordModel {
     const known = fresh ? undefined : this.#models.get(index);
     if (known !== undefined) return known;
@@ -63,7 +69,10 @@ export class History {
   }
 }
 
-/** Takes what the tree gives before anything else may run: its records may be views. */
+/**
+ * Passes a read's result to `take` before other code can run, because its records may be views of reused
+ * memory.
+ */
 async function answered<T, R>(answer: MaybePromise<T>, take: (value: T) => R): Promise<R> {
   return answer instanceof Promise ? take(await answer) : take(answer);
 }
@@ -72,7 +81,10 @@ const isTombstone = (record: StoredRecord): boolean => (record.flags & FLAG_TOMB
 
 const copyPage = (page: ScanPage): ScanPage => ({ records: page.records.map(copyRecord), more: page.more });
 
-/** Follows a scan to the end of the request's range, page by page of at most `limit` records; `now`: by `scanNow` where there is one. */
+/**
+ * Scans the request's whole range in pages of at most `limit` records. Uses `scanNow` if `now` is true and
+ * the tree supports it.
+ */
 export async function scanToEnd(tree: Tree, request: ScanRequest, now = false): Promise<StoredRecord[]> {
   const records: StoredRecord[] = [];
   let rest = request;
@@ -91,7 +103,7 @@ export async function scanToEnd(tree: Tree, request: ScanRequest, now = false): 
   throw new Error('a scan without end');
 }
 
-/** Follows `versions` to its end. */
+/** Returns the records from all pages of `versions`. */
 export async function versionsToEnd(tree: Tree, request: VersionsRequest): Promise<StoredRecord[]> {
   const records: StoredRecord[] = [];
   let rest = request;
@@ -128,7 +140,10 @@ function sameLists(actual: string[], expected: string[], what: string): void {
 const clip = (line: string | undefined): string =>
   line === undefined ? 'nothing' : line.length > 300 ? `${line.slice(0, 300)}...` : line;
 
-/** What compaction at `compactRevision` may have left of a model: in order, nothing that was never written, all that must be kept. */
+/**
+ * Asserts that `actual` is a valid compaction result: it is sorted, a subset of `written` and a superset of
+ * `retained`.
+ */
 export function assertAllowed(
   actual: readonly StoredRecord[],
   written: readonly StoredRecord[],
@@ -146,7 +161,7 @@ export function assertAllowed(
     if (!present.has(line)) throw new Error(`${what}: is lost: ${clip(line)}`);
 }
 
-/** The content as a whole, by every way of asking for all of it. */
+/** Asserts that every method of reading the whole tree matches the model. */
 export async function assertContent(
   tree: Tree,
   model: RecordModel,
@@ -170,8 +185,8 @@ export async function assertContent(
 }
 
 /**
- * Random reads at revisions from `from` up. Each must give exactly what one of the models says: two are allowed while a flush is under way. Tombstones
- * at or below `compactRevision` may be gone.
+ * Checks random reads at or above the compact revision. Each result must exactly match one of the models;
+ * there are two while a flush is in flight. Tombstones at or below `compactRevision` may be missing.
  */
 export class ReadChecker {
   readonly #tree: Tree;
@@ -208,7 +223,7 @@ export class ReadChecker {
     return keyNear(this.#models.at(-1)!, this.#random);
   }
 
-  /** Dropped by compaction, where it may be. */
+  /** Returns whether compaction is allowed to drop the record. */
   #mayBeGone(record: StoredRecord): boolean {
     return isTombstone(record) && record.modRevision <= this.#compactRevision;
   }
@@ -217,8 +232,8 @@ export class ReadChecker {
     const key = this.#key();
     const revision = this.#revision();
     const wanted = this.#models.map((model) => model.get(key, revision));
-    // With a flush under way there may be two answers; which one it is, is settled when it answers.
-    // The answer at once, where there is one, must be the same.
+    // During a flush, the read may see the state before or after it, depending on when the read completes.
+    // The same applies to `getNow`, if the tree supports it.
     const now = this.#tree.getNow !== undefined && this.#random() < 0.4;
     const found = now
       ? show(this.#tree.getNow?.(key, revision))
@@ -257,7 +272,7 @@ export class ReadChecker {
     };
     const where = `scan ${describe(request)}`;
     const whole = { ...request, limit: 1e9, maxBytes: LAST_REVISION };
-    // Pages come at different moments: while a flush is under way only a single one can be held against one model.
+    // During a flush, successive pages may see different states, so compare only one page with the models.
     if (this.#models.length > 1) return this.#singlePage(request, whole, where);
     const kept = (records: readonly StoredRecord[]): string[] =>
       showAll(records.filter((record) => !this.#mayBeGone(record)));

@@ -1,6 +1,6 @@
 /**
- * The trees that the random, crash and damage tests are run against. A new tree needs one object here: how it is opened, what may be varied about it, how it is
- * checked.
+ * Adapters for the trees that the randomized, crash and corruption tests cover. A new tree needs one
+ * `TreeSubject`, which defines how to open it, vary its options and verify it.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -17,10 +17,10 @@ import { HarnessPorts } from './harness_ports.ts';
 
 export const TREE_PATH = '/data/tree';
 
-/** What a tree may be told: names and values are the tree's own. */
+/** Options specific to a tree implementation. */
 export type TreeOptions = Readonly<Record<string, string | number | boolean>>;
 
-/** What an offline checker found. */
+/** A problem reported by an offline checker. */
 export interface Finding {
   readonly file: string;
   readonly offset: number | undefined;
@@ -29,36 +29,42 @@ export interface Finding {
 
 export interface OpenTree {
   readonly tree: Tree;
-  /** Waits until no background work is under way or wanted. */
+  /** Waits until no background work is running or due. */
   settled(): Promise<void>;
 }
 
 export interface TreeSubject {
   readonly name: string;
-  /** True when what `flush` has answered is durable; else it takes a checkpoint. */
+  /** True if data is durable once `flush` resolves. Otherwise durability requires a checkpoint. */
   readonly flushIsDurable: boolean;
-  /** 'port': all that it keeps goes through the Disk port, so crashes and damage can be played on it; 'system': it needs the real disk. */
+  /**
+   * 'port': all I/O goes through the Disk port, so tests can inject crashes and corruption. 'system': the
+   * tree needs the real disk.
+   */
   readonly disk: 'port' | 'system';
   randomOptions(random: () => number): TreeOptions;
-  /** Options with which a small workload makes many files and merges. */
+  /** Options that make a small workload produce many files and merges. */
   readonly smallOptions: TreeOptions;
   open(disk: Disk, path: string, ports: Ports, options: TreeOptions): Promise<OpenTree>;
-  /** What is wrong on disk with a tree that nobody has open; empty when nothing is. */
+  /** Verifies the files of a closed tree. Returns an empty list if they are intact. */
   check(disk: Disk, path: string): Promise<Finding[]>;
-  /** Files of one kind have one format. */
+  /** Returns the file's kind. Files of the same kind share a format. */
   kindOf(file: string): string;
-  /** The parts of a file, where they are known: damage is spread over all of them. */
+  /** Returns the file's sections, if known. The tests spread corruption over all of them. */
   sections(file: string, bytes: Uint8Array): Section[];
-  /** Whether a tree that was closed in order must notice that this file is gone. */
+  /** Returns whether a cleanly closed tree must detect the loss of this file. */
   isMissed(file: string): boolean;
-  /** Names below `path` that a tree just opened (and settled) should not have left there. */
+  /**
+   * Returns the files under `path` that the tree should have removed after opening and finishing its
+   * background work.
+   */
   strays(disk: Disk, path: string): Promise<string[]>;
 }
 
 export const pick = <T>(random: () => number, list: readonly T[]): T =>
   list[Math.floor(random() * list.length)]!;
 
-/** `binding`: as loadRocksDb gives it. */
+/** `binding` is the result of `loadRocksDb`. */
 export function rocksDbSubject(binding: LevelOpen): TreeSubject {
   return {
     name: 'RocksDB tree',
@@ -87,7 +93,7 @@ export async function namesIn(disk: Disk, path: string): Promise<string[]> {
   }
 }
 
-/** A directory for one tree, over as many lives as the tree has. */
+/** A directory in which one tree can be opened and reopened. */
 export interface TreePlace {
   open(options: TreeOptions): Promise<OpenTree>;
   dispose(): Promise<void>;
@@ -115,7 +121,7 @@ export function memoryPlace(subject: TreeSubject, disk: MemoryDisk): TreePlace {
   };
 }
 
-/** A part of a file: a header, a block, an index. */
+/** A byte range of a file, such as a header, a block or an index. */
 export interface Section {
   readonly name: string;
   readonly start: number;
