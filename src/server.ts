@@ -155,7 +155,7 @@ async function startNodeAndDoors(
     rssBytes: () => process.memoryUsage.rss(),
     create: () => {
       const create = (): Promise<Identity> => createIdentity(options, base);
-      return options.join === undefined ? create() : probes.life.during('membership', create);
+      return options.join === undefined ? create() : probes.lifecycle.during('membership', create);
     },
     transport: (identity) => makeTransport(identity, base, options),
     endpoints: [addresses.client],
@@ -164,7 +164,7 @@ async function startNodeAndDoors(
     metrics: activity.metrics,
     onReplaced: (change) => onReplaced(change),
     onEnd: (error) => {
-      if (error !== undefined) probes.life.failed(`${error.code}: ${error.message}`);
+      if (error !== undefined) probes.lifecycle.failed(`${error.code}: ${error.message}`);
       end(error);
     },
     tracer: options.tracer,
@@ -203,7 +203,7 @@ async function startNodeAndDoors(
     audit.wrapService(withMiddleware(node.service, ports.clock, middlewareChain)),
   );
   const traces = tracer !== undefined;
-  const parts = { service, metrics: metrics.registry, tls: guards.tls, life: probes.life, traces };
+  const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };
   const doors = await openDoors(options, base, parts).catch(async (error) => {
     await audit.close();
     return stopNode(error);
@@ -296,7 +296,7 @@ function makeTransport(
   return new StreamTransport({
     id: identity.nodeId,
     clusterId: identity.clusterId,
-    ways: peerWays(base, natsNameOfNode(config, identity)),
+    connectors: peerWays(base, natsNameOfNode(config, identity)),
     maxFrameBytes: peerFrameBytes(config),
     ports,
     listed,

@@ -7,10 +7,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import {
+  declaredBinaries,
   findBinary,
   type Installer,
   installMissing,
-  neededBy,
   requireBinaries,
   skippedLine,
 } from './binaries.ts';
@@ -45,10 +45,10 @@ test('a missing program gives a line that says which package brings it', () => {
 });
 
 test('a test file says what it needs in a comment of its own', () => {
-  assert.equal(neededBy('/** A test. */\n// needs: etcd, etcdctl\nimport x;'), ['etcd', 'etcdctl']);
-  assert.equal(neededBy('/**\n * A test.\n * needs: nats-server\n */'), ['nats-server']);
-  assert.equal(neededBy("const text = '// needs: etcd';"), []);
-  assert.throws(() => neededBy('// needs: mongod'), /mongod/);
+  assert.equal(declaredBinaries('/** A test. */\n// needs: etcd, etcdctl\nimport x;'), ['etcd', 'etcdctl']);
+  assert.equal(declaredBinaries('/**\n * A test.\n * needs: nats-server\n */'), ['nats-server']);
+  assert.equal(declaredBinaries("const text = '// needs: etcd';"), []);
+  assert.throws(() => declaredBinaries('// needs: mongod'), /mongod/);
 });
 
 /** A fake installer that records its calls and simulates installing the packages. */

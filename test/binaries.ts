@@ -47,14 +47,14 @@ export type BinaryName = DebianName | CondaName;
 const CONDA_FOLDER = join(homedir(), '.cache', 'kvorum-tests', 'programs');
 
 /** Extra search directories. Debian installs servers outside a regular user's PATH. */
-const MORE_PLACES = [
+const EXTRA_SEARCH_PATHS = [
   '/usr/local/sbin',
   '/usr/sbin',
   '/usr/local/bin',
   '/usr/bin',
   ...Object.values(CONDA_PACKAGES).map((name) => join(CONDA_FOLDER, name, 'bin')),
 ];
-const INSTALL_LIMIT_MS = 300_000;
+const INSTALL_TIMEOUT_MS = 300_000;
 const POLICY_FILE = '/usr/sbin/policy-rc.d';
 
 export function isBinaryName(name: string): name is BinaryName {
@@ -70,7 +70,7 @@ const isDebianName = (name: BinaryName): name is DebianName => !isCondaName(name
 /** The full path of a program, or undefined when it is not installed. */
 export function findBinary(
   name: string,
-  places: readonly string[] = [...(process.env['PATH'] ?? '').split(delimiter), ...MORE_PLACES],
+  places: readonly string[] = [...(process.env['PATH'] ?? '').split(delimiter), ...EXTRA_SEARCH_PATHS],
 ): string | undefined {
   const library = LIBRARIES[name];
   if (library !== undefined) return existsSync(library) ? library : undefined;
@@ -124,7 +124,7 @@ export function requireBinaries<Name extends BinaryName>(
  * Returns the binaries listed in the `// needs:` comments of a test source.
  * @throws Error if a name has no known package.
  */
-export function neededBy(source: string): BinaryName[] {
+export function declaredBinaries(source: string): BinaryName[] {
   const names: BinaryName[] = [];
   for (const match of source.matchAll(/^(?:\/\/| \*) needs: (.+)$/gm)) {
     for (const name of match[1]!.split(/[\s,]+/).filter((word) => word !== '')) {
@@ -160,7 +160,7 @@ function systemInstaller(): Installer {
         const { status, stderr } = spawnSync('apt-get', ['-qq', ...args], {
           env,
           stdio: ['ignore', 'ignore', 'pipe'],
-          timeout: INSTALL_LIMIT_MS,
+          timeout: INSTALL_TIMEOUT_MS,
         });
         if (status !== 0) console.log(`apt-get ${args.join(' ')}: ${stderr.toString().trim()}`);
         return status === 0;
@@ -172,7 +172,7 @@ function systemInstaller(): Installer {
       const args = ['create', '-y', '-q', '-p', folder, '-c', 'conda-forge', packageName];
       const { status, stderr } = spawnSync(micromamba, args, {
         stdio: ['ignore', 'ignore', 'pipe'],
-        timeout: INSTALL_LIMIT_MS,
+        timeout: INSTALL_TIMEOUT_MS,
       });
       if (status !== 0) console.log(`micromamba ${args.join(' ')}: ${stderr.toString().trim()}`);
       return status === 0;

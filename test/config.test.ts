@@ -9,7 +9,7 @@ import { KvError } from '../src/errors.ts';
 import { test } from './suite.ts';
 
 /** Returns the error message for an invalid config. */
-function refusal(input: unknown): string {
+function configErrorOf(input: unknown): string {
   try {
     parseConfig(input);
   } catch (error) {
@@ -63,7 +63,7 @@ test('a configuration cannot be changed afterwards', () => {
  * Invalid inputs with their expected messages. Each message names the setting, the value and the allowed
  * values.
  */
-const WRONG: readonly (readonly [unknown, string])[] = [
+const INVALID_CASES: readonly (readonly [unknown, string])[] = [
   [{ limits: { maxKeyBytes: 0 } }, 'limits.maxKeyBytes is 0, allowed: at least 1'],
   [{ limits: { maxKeyBytes: 65_537 } }, 'limits.maxKeyBytes is 65537, allowed: at most 65536'],
   [{ limits: { maxKeyBytes: '10' } }, 'limits.maxKeyBytes is "10", allowed: a value of type number'],
@@ -93,23 +93,23 @@ const WRONG: readonly (readonly [unknown, string])[] = [
   ['{}', 'configuration is "***", allowed: a value of type object'],
 ];
 
-for (const [input, message] of WRONG) {
+for (const [input, message] of INVALID_CASES) {
   test(`refused: ${JSON.stringify(input)}`, () => {
-    assert.is(refusal(input), `wrong configuration: ${message}`);
+    assert.is(configErrorOf(input), `wrong configuration: ${message}`);
   });
 }
 
 test('a setting that nobody knows is refused by its name, wherever it stands', () => {
   assert.is(
-    refusal({ limits: { maxKeyBites: 5 } }),
+    configErrorOf({ limits: { maxKeyBites: 5 } }),
     'wrong configuration: unknown setting limits.maxKeyBites (did you mean maxKeyBytes?)',
   );
-  assert.is(refusal({ a: 1, b: 2 }), 'wrong configuration: unknown setting a, b');
+  assert.is(configErrorOf({ a: 1, b: 2 }), 'wrong configuration: unknown setting a, b');
 });
 
 test('every wrong setting is named, not only the first', () => {
   assert.is(
-    refusal({ raft: { tickMs: 1 }, node: { logLevel: 'loud' } }),
+    configErrorOf({ raft: { tickMs: 1 }, node: { logLevel: 'loud' } }),
     'wrong configuration: raft.tickMs is 1, allowed: at least 5; ' +
       'node.logLevel is "loud", allowed: silent, fatal, error, warn, info, debug, trace',
   );
@@ -117,7 +117,7 @@ test('every wrong setting is named, not only the first', () => {
 
 test('an election must take longer than two heartbeats', () => {
   assert.is(
-    refusal({ raft: { heartbeatTicks: 5, electionTicks: 10 } }),
+    configErrorOf({ raft: { heartbeatTicks: 5, electionTicks: 10 } }),
     'wrong configuration: raft.electionTicks is 10, allowed: more than twice raft.heartbeatTicks (5)',
   );
   assert.is(parseConfig({ raft: { heartbeatTicks: 5, electionTicks: 11 } }).raft.electionTicks, 11);
@@ -126,7 +126,7 @@ test('an election must take longer than two heartbeats', () => {
 test('the largest value must fit a command, and the largest command a frame', () => {
   const small = { maxKeyBytes: 1024, maxValueBytes: 64 * 1024 };
   assert.match(
-    refusal({ limits: { ...small, maxCommandBytes: 66 * 1024 - 1 } }),
+    configErrorOf({ limits: { ...small, maxCommandBytes: 66 * 1024 - 1 } }),
     'limits.maxCommandBytes is 67583, allowed: at least maxValueBytes + maxKeyBytes + 1 KiB',
   );
   assert.is(
@@ -134,7 +134,7 @@ test('the largest value must fit a command, and the largest command a frame', ()
     66 * 1024,
   );
   assert.match(
-    refusal({ server: { maxFrameBytes: 16 * 1024 * 1024 } }),
+    configErrorOf({ server: { maxFrameBytes: 16 * 1024 * 1024 } }),
     'server.maxFrameBytes is 16777216, allowed: at least limits.maxCommandBytes + 1 KiB (16778240)',
   );
 });

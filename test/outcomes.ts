@@ -44,11 +44,11 @@ export function codeOrMessageOf(work: Work): Promise<string> {
 
 /** The error of a call that must fail. */
 export async function failureOf(work: Work): Promise<KvError> {
-  return required(await failureIfAny(work));
+  return requireFailure(await failureIfAny(work));
 }
 
 export function failureOfSync(work: () => unknown): KvError {
-  return required(failureIfAnySync(work));
+  return requireFailure(failureIfAnySync(work));
 }
 
 /** The error of a call that must fail with `code`. */
@@ -68,11 +68,11 @@ export async function thrownBy(work: Work): Promise<unknown> {
   }
 }
 
-export function isProtocol(error: unknown): boolean {
+export function isProtocolError(error: unknown): boolean {
   return error instanceof KvError && error.code === 'PROTOCOL';
 }
 
-function required(error: KvError | undefined): KvError {
+function requireFailure(error: KvError | undefined): KvError {
   if (error === undefined) throw new Error('the call did not fail');
   return error;
 }

@@ -11,24 +11,24 @@ import { checkPrivateFile, privateFileProblem } from '../src/foundation/private_
 import { failureOf } from './outcomes.ts';
 import { test } from './suite.ts';
 
-const ME = { uid: 1000, gids: [1000, 2000] };
-const MINE = { uid: 1000, gid: 1000 };
-const MOUNTED = { uid: 0, gid: 2000 };
-const OF_ROOT = { uid: 0, gid: 0 };
+const CURRENT_USER = { uid: 1000, gids: [1000, 2000] };
+const USER_OWNED = { uid: 1000, gid: 1000 };
+const MOUNTED_SECRET = { uid: 0, gid: 2000 };
+const ROOT_OWNED = { uid: 0, gid: 0 };
 
-const refusalOf = (path: string): Promise<KvError> =>
+const rejectionFor = (path: string): Promise<KvError> =>
   failureOf(Promise.resolve().then(() => checkPrivateFile(path)));
 
 test('a private file may be read by its owner, or by a group of this process when root owns it', () => {
-  const problem = (mode: number, file: typeof MINE): string =>
-    privateFileProblem('/k', { mode: 0o100000 | mode, ...file }, ME) ?? '';
-  for (const mode of [0o400, 0o600, 0o700]) assert.is(problem(mode, MINE), '');
-  for (const mode of [0o400, 0o440, 0o640]) assert.is(problem(mode, MOUNTED), '');
+  const problem = (mode: number, file: typeof USER_OWNED): string =>
+    privateFileProblem('/k', { mode: 0o100000 | mode, ...file }, CURRENT_USER) ?? '';
+  for (const mode of [0o400, 0o600, 0o700]) assert.is(problem(mode, USER_OWNED), '');
+  for (const mode of [0o400, 0o440, 0o640]) assert.is(problem(mode, MOUNTED_SECRET), '');
   for (const mode of [0o640, 0o620, 0o604, 0o602, 0o644, 0o666])
-    assert.match(problem(mode, MINE), 'chmod 600 /k');
-  for (const mode of [0o660, 0o644, 0o444]) assert.match(problem(mode, MOUNTED), 'chmod 640 /k');
+    assert.match(problem(mode, USER_OWNED), 'chmod 600 /k');
+  for (const mode of [0o660, 0o644, 0o444]) assert.match(problem(mode, MOUNTED_SECRET), 'chmod 640 /k');
   // Root owns the file, and this process is not in the file's group.
-  assert.match(problem(0o640, OF_ROOT), '(mode 0640): run chown 1000 /k && chmod 600 /k');
+  assert.match(problem(0o640, ROOT_OWNED), '(mode 0640): run chown 1000 /k && chmod 600 /k');
 });
 
 if (process.platform !== 'win32') {
@@ -41,11 +41,11 @@ if (process.platform !== 'win32') {
       symlinkSync(file, link);
       checkPrivateFile(link);
       chmodSync(file, 0o644);
-      const refusal = await refusalOf(file);
+      const refusal = await rejectionFor(file);
       assert.is(refusal.code, 'CONFIG_INVALID');
       assert.match(refusal.message, `chmod 600 '${file}'`);
-      assert.match((await refusalOf(link)).message, 'mode 0644');
-      assert.match((await refusalOf(join(directory, 'none'))).message, "can't be read");
+      assert.match((await rejectionFor(link)).message, 'mode 0644');
+      assert.match((await rejectionFor(join(directory, 'none'))).message, "can't be read");
     } finally {
       rmSync(directory, { recursive: true });
     }

@@ -11,7 +11,7 @@ export class RecordedLogger implements Logger {
   readonly lines: RecordedLine[] = [];
 
   /** Returns the messages logged at a level, oldest first. */
-  of(level: RecordedLine['level']): string[] {
+  messagesAt(level: RecordedLine['level']): string[] {
     return this.lines.filter((line) => line.level === level).map(({ message }) => message);
   }
 

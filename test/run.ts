@@ -19,14 +19,14 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:f
 import { availableParallelism } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { installMissing, neededBy, skippedLine } from './binaries.ts';
+import { declaredBinaries, installMissing, skippedLine } from './binaries.ts';
 import { idleShare, processorTimes } from './idle_time.ts';
 
-const ownFolder = dirname(fileURLToPath(import.meta.url));
-const projectRoot = join(ownFolder, '..', '..');
+const runnerFolder = dirname(fileURLToPath(import.meta.url));
+const projectRoot = join(runnerFolder, '..', '..');
 /** An alternative folder of compiled tests without sources. The runner's own test sets it. */
-const otherRoot = process.env['KVORUM_TEST_ROOT'];
-const testRoot = otherRoot ?? ownFolder;
+const rootOverride = process.env['KVORUM_TEST_ROOT'];
+const testRoot = rootOverride ?? runnerFolder;
 const FIXED_SEED = new URL('./fixed_seed.js', import.meta.url).href;
 const QUICK_LIMIT_MS = 60_000;
 const SLOW_LIMIT_MS = 600_000;
@@ -35,12 +35,12 @@ const LINE_COVERAGE_PERCENT = 95;
  * Slow tests that run without coverage. They exercise code that other tests cover, and measuring would make
  * them 50% slower.
  */
-const UNMEASURED =
+const NO_COVERAGE =
   /^(storage\/trees|raft|differential|foreign|docs|package|releases|drill|deploy|chaos|threads|kv|end_to_end|sim\/check|node\/.*(crash|repair|disk|room)).*\.slow\.test\.js$/;
 /** The runner starts an extra file when the CPU idle ratio between two samples exceeds this value. */
-const SPARE_SHARE = 0.3;
-const LOOK_EVERY_MS = 3_000;
-const MAX_MORE = 2;
+const MIN_IDLE_RATIO = 0.3;
+const CPU_SAMPLE_INTERVAL_MS = 3_000;
+const MAX_EXTRA_JOBS = 2;
 
 interface Options {
   quick: boolean;
@@ -103,13 +103,13 @@ function isSlow(file: string): boolean {
  * rename or branch switch.
  */
 function sourceOf(file: string): string {
-  if (otherRoot !== undefined) return file;
+  if (rootOverride !== undefined) return file;
   return join(projectRoot, 'test', relative(testRoot, file).replace(/\.js$/, '.ts'));
 }
 
 /** Installs the servers that the files need, if permitted. Prints those that remain unavailable. */
-function provideBinaries(files: readonly string[]): void {
-  const names = files.flatMap((file) => neededBy(readFileSync(sourceOf(file), 'utf8')));
+function installBinaries(files: readonly string[]): void {
+  const names = files.flatMap((file) => declaredBinaries(readFileSync(sourceOf(file), 'utf8')));
   const missing = installMissing([...new Set(names)]);
   if (missing.length > 0) console.log(skippedLine(missing));
 }
@@ -183,19 +183,19 @@ function killGroup(pid: number | undefined): void {
  * A `// waits: why` comment marks a mostly idle test. One such test at a time runs in addition to the regular
  * jobs.
  */
-function waits(file: string): boolean {
+function isMostlyIdle(file: string): boolean {
   return /^\/\/ waits: /m.test(readFileSync(sourceOf(file), 'utf8'));
 }
 
 async function runAll(files: readonly string[], jobs: number, env: NodeJS.ProcessEnv): Promise<FileResult[]> {
-  const waiting = jobs > 1 ? files.filter(waits) : [];
+  const waiting = jobs > 1 ? files.filter(isMostlyIdle) : [];
   const working = files.filter((file) => !waiting.includes(file));
   const results: FileResult[] = [];
   /** Runs the next queued file. Returns false if all queues are empty. */
   const runNext = async (...queues: string[][]): Promise<boolean> => {
     const file = queues.find((queue) => queue.length > 0)?.shift();
     if (file === undefined) return false;
-    const isMeasured = !UNMEASURED.test(relative(testRoot, file));
+    const isMeasured = !NO_COVERAGE.test(relative(testRoot, file));
     const result = await runFile(file, isMeasured ? env : { ...env, NODE_V8_COVERAGE: undefined });
     results.push(result);
     report(result);
@@ -208,12 +208,12 @@ async function runAll(files: readonly string[], jobs: number, env: NodeJS.Proces
   let seen = processorTimes();
   const looking = setInterval(() => {
     const now = processorTimes();
-    const hasTime = idleShare(seen, now) > SPARE_SHARE;
+    const hasTime = idleShare(seen, now) > MIN_IDLE_RATIO;
     seen = now;
-    if (jobs === 1 || !hasTime || more.size === MAX_MORE) return;
+    if (jobs === 1 || !hasTime || more.size === MAX_EXTRA_JOBS) return;
     const running = runNext(working, waiting).finally(() => more.delete(running));
     more.add(running);
-  }, LOOK_EVERY_MS);
+  }, CPU_SAMPLE_INTERVAL_MS);
   await Promise.all([runAllOf(waiting), ...Array.from({ length: jobs }, () => runAllOf(working, waiting))]);
   clearInterval(looking);
   await Promise.all(more);
@@ -285,7 +285,7 @@ async function main(): Promise<void> {
   if (options.words.length > 0) {
     files = files.filter((file) => options.words.some((word) => relative(testRoot, file).includes(word)));
   }
-  if (!options.quick) provideBinaries(files);
+  if (!options.quick) installBinaries(files);
   const env: NodeJS.ProcessEnv = { ...process.env, FORCE_COLOR: '0' };
   if (options.full) env['KVORUM_FULL'] = '1';
   const coverageDirectory = join(projectRoot, 'coverage', 'raw');

@@ -13,7 +13,7 @@ const RUNNER = fileURLToPath(new URL('./run.js', import.meta.url));
  * Returns the source of a file that prints the result of one test. `fails` is an expression over `life`, the
  * number of times the file has run.
  */
-const file = (fails: string): string => `
+const testSource = (fails: string): string => `
   import { appendFileSync, readFileSync } from 'node:fs';
   const lives = new URL(import.meta.url + '.lives');
   appendFileSync(lives, '.');
@@ -27,7 +27,7 @@ const file = (fails: string): string => `
 function run(files: Readonly<Record<string, string>>): { status: number | null; lines: string[] } {
   const root = mkdtempSync(join(tmpdir(), 'kvorum-runner-'));
   try {
-    for (const [name, fails] of Object.entries(files)) writeFileSync(join(root, name), file(fails));
+    for (const [name, fails] of Object.entries(files)) writeFileSync(join(root, name), testSource(fails));
     writeFileSync(join(root, 'package.json'), '{"type":"module"}');
     const env = { ...process.env, KVORUM_TEST_ROOT: root, NODE_V8_COVERAGE: undefined };
     const { status, stdout } = spawnSync(process.execPath, [RUNNER], { env, encoding: 'utf8' });

@@ -6,7 +6,7 @@
 import { inspect } from 'node:util';
 import { type Callback, type Context, type Test, suite as uvuSuite, test as uvuTest } from 'uvu';
 
-function shown(run: Callback): Callback {
+function withPrintableErrors(run: Callback): Callback {
   return async (context) => {
     try {
       await run(context);
@@ -17,12 +17,12 @@ function shown(run: Callback): Callback {
   };
 }
 
-function showing(suite: Test): Test {
-  return Object.assign((name: string, run: Callback) => suite(name, shown(run)), suite);
+function wrapSuite(suite: Test): Test {
+  return Object.assign((name: string, run: Callback) => suite(name, withPrintableErrors(run)), suite);
 }
 
-export const test = showing(uvuTest);
+export const test = wrapSuite(uvuTest);
 
 export function suite(title: string): Test {
-  return showing(uvuSuite<Context>(title));
+  return wrapSuite(uvuSuite<Context>(title));
 }

@@ -29,7 +29,7 @@ export class TestTime {
     return this.#timers.size;
   }
 
-  async pass(ms: number): Promise<void> {
+  async advance(ms: number): Promise<void> {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
       this.nowMs = Math.min(endMs, this.nowMs + 100);
       for (const timer of [...this.#timers]) {

@@ -68,7 +68,7 @@ const HUNG_UP = 'it hung up on the TLS handshake, as a node does whose peerTls.m
 
 interface Attempt {
   readonly connection: PeerConnection;
-  readonly place: string;
+  readonly endpoint: string;
   /** True if this node rejected the peer's certificate. */
   isDistrusted: boolean;
 }
@@ -215,12 +215,12 @@ export class OutgoingPeer {
       const previous = this.#current;
       if (this.#closed || previous?.connection.encrypted !== true || !previous.connection.established)
         return true;
-      const failure = await this.#openReplacement(previous.place);
+      const failure = await this.#openReplacement(previous.endpoint);
       if (failure === undefined || this.#closed) return true;
       const { error, isRefusal, isDistrusted } = failure;
-      if (!this.connected) this.#retryLater(error, previous.place);
+      if (!this.connected) this.#retryLater(error, previous.endpoint);
       else if (isRefusal && !isDistrusted)
-        this.#events.failed(error, this.#settings.preferredEndpointRetryMs, previous.place);
+        this.#events.failed(error, this.#settings.preferredEndpointRetryMs, previous.endpoint);
       else if (isDistrusted || attempt === RENEWAL_ATTEMPTS) this.#current?.connection.close(error.message);
       // Retry: the peer may have reloaded its certificates during the handshake.
       else continue;
@@ -303,7 +303,7 @@ export class OutgoingPeer {
         callbacks.closed(attempt, hungUp ? HUNG_UP : reason, refusal);
       },
     });
-    const attempt: Attempt = { connection, place: endpoint, isDistrusted: false };
+    const attempt: Attempt = { connection, endpoint, isDistrusted: false };
     this.#events.opened(connection);
     return attempt;
   }
@@ -319,13 +319,13 @@ export class OutgoingPeer {
   #activate(attempt: Attempt): void {
     this.#current = attempt;
     this.#establishedMs = this.#settings.ports.clock.monotonicMs();
-    this.#lastGoodEndpoint = stripPlainScheme(attempt.place);
+    this.#lastGoodEndpoint = stripPlainScheme(attempt.endpoint);
     this.#candidateIndex = 0;
-    this.#events.connected(attempt.place);
+    this.#events.connected(attempt.endpoint);
     this.#scheduleProbe();
   }
 
-  #onClosed({ connection, place }: Attempt, reason: string, refusal: KvError | undefined): void {
+  #onClosed({ connection, endpoint }: Attempt, reason: string, refusal: KvError | undefined): void {
     // This connection has already been replaced.
     if (this.#current !== undefined && this.#current.connection !== connection) {
       if (reason === RENEWAL_TIMED_OUT) this.#events.disconnected(reason);
@@ -341,8 +341,8 @@ export class OutgoingPeer {
     } else if (refusal === undefined && !this.#closed && this.#isLastCandidate) this.#events.unreachable();
     // Do not redial yet: the peer closes the old connection when it accepts the replacement.
     if (this.#replacement !== undefined) return;
-    const error = refusal ?? new KvError('UNAVAILABLE', `${place}: ${reason}`);
-    this.#retryLater(error, place, connection.established);
+    const error = refusal ?? new KvError('UNAVAILABLE', `${endpoint}: ${reason}`);
+    this.#retryLater(error, endpoint, connection.established);
   }
 
   get #isLastCandidate(): boolean {
@@ -366,14 +366,14 @@ export class OutgoingPeer {
   #scheduleProbe(firstMs = Number.POSITIVE_INFINITY): void {
     this.#probeTimer?.cancel();
     const { preferredEndpointRetryMs, ports } = this.#settings;
-    if (this.#closed || this.#current?.place === this.#endpoints[0]) return;
+    if (this.#closed || this.#current?.endpoint === this.#endpoints[0]) return;
     const waitMs = Math.min(firstMs, preferredEndpointRetryMs) * (0.5 + ports.random.next() / 2);
     this.#probeTimer = ports.timers.after(waitMs, () => this.#probeEndpoint(0));
   }
 
   #probeEndpoint(at: number): void {
     const endpoint = this.#endpoints[at];
-    const isBetter = endpoint !== undefined && endpoint !== this.#current?.place;
+    const isBetter = endpoint !== undefined && endpoint !== this.#current?.endpoint;
     if (!this.connected || this.#replacement !== undefined || !isBetter) {
       this.#scheduleProbe();
       return;
@@ -404,14 +404,15 @@ export class OutgoingPeer {
     const previous = this.#current?.connection;
     this.#replacement = undefined;
     this.#current = attempt;
-    const isSameEndpoint = stripPlainScheme(this.#lastGoodEndpoint ?? '') === stripPlainScheme(attempt.place);
+    const isSameEndpoint =
+      stripPlainScheme(this.#lastGoodEndpoint ?? '') === stripPlainScheme(attempt.endpoint);
     if (previous?.established === true && isSameEndpoint && attempt.connection.encrypted) {
       // Preserve frame order: hold new frames until the peer has drained and closed the old connection.
       attempt.connection.corkUntil(previous.socketClosed);
       previous.renew(HANDOVER_TIMEOUT_MS);
     } else if (previous !== undefined) {
       // Report a disconnect, because frames in flight on the old connection may be lost.
-      if (previous.established) this.#events.disconnected(`it is reached at ${attempt.place} now`);
+      if (previous.established) this.#events.disconnected(`it is reached at ${attempt.endpoint} now`);
       previous.close('a better way was found');
     }
     this.#activate(attempt);

@@ -18,7 +18,7 @@ export interface ProbeOptions {
   readonly address: string;
   readonly ports: Ports;
   readonly timeoutMs: number;
-  readonly ways: readonly PeerConnector[];
+  readonly connectors: readonly PeerConnector[];
 }
 
 /**
@@ -40,13 +40,13 @@ export function probePeer({
   address,
   ports,
   timeoutMs,
-  ways,
+  connectors,
 }: ProbeOptions): Promise<ProbedRoute> {
   const settings = resolveStreamOptions({
     // Use a random ID, because concurrent probes with the same ID would close each other's connections.
     id: FIRST_PROBE_ID + Math.floor(ports.random.next() * FIRST_PROBE_ID),
     clusterId,
-    ways,
+    connectors,
     ports,
     handshakeTimeoutMs: timeoutMs,
   });

@@ -43,7 +43,7 @@ export interface StreamTransportOptions {
   /** A 64-bit ID, as a bigint or decimal string. Nodes reject peers from other clusters. */
   readonly clusterId: bigint | string;
   /** The connectors used to reach peers, such as TCP or NATS. */
-  readonly ways: readonly PeerConnector[];
+  readonly connectors: readonly PeerConnector[];
   readonly ports: Ports;
   /** Maximum size of sent and received frames. Default 20 MiB. */
   readonly maxFrameBytes?: number;
@@ -76,7 +76,7 @@ export interface StreamTransportOptions {
 }
 
 export interface StreamSettings extends OutgoingPeerSettings {
-  readonly ways: readonly PeerConnector[];
+  readonly connectors: readonly PeerConnector[];
   readonly maxConnections: number;
   readonly onEvent: (event: PeerEvent) => void;
 }
@@ -97,7 +97,7 @@ export function resolveStreamOptions(options: StreamTransportOptions): StreamSet
   return {
     id: positiveInteger('id', options.id, 0),
     clusterId: parseClusterId(options.clusterId),
-    ways: options.ways,
+    connectors: options.connectors,
     ports: options.ports,
     maxFrameBytes: positiveInteger('maxFrameBytes', options.maxFrameBytes, 20 * MIB),
     maxQueuedBytes: positiveInteger('maxQueuedBytes', options.maxQueuedBytes, 64 * MIB),
@@ -115,9 +115,10 @@ export function resolveStreamOptions(options: StreamTransportOptions): StreamSet
     maxConnections: positiveInteger('maxConnections', options.maxConnections, 128),
     listed: options.listed ?? new Map(),
     onEvent: options.onEvent ?? (() => {}),
-    dial: (endpoint, ready) => connectorFor(endpoint, options.ways).dial(endpoint, ready),
-    verifierFor: (endpoint, socket) => connectorFor(endpoint, options.ways).verifierFor?.(socket),
-    plainAlternativeTo: (endpoint) => findConnector(endpoint, options.ways)?.plainAlternativeTo?.(endpoint),
+    dial: (endpoint, ready) => connectorFor(endpoint, options.connectors).dial(endpoint, ready),
+    verifierFor: (endpoint, socket) => connectorFor(endpoint, options.connectors).verifierFor?.(socket),
+    plainAlternativeTo: (endpoint) =>
+      findConnector(endpoint, options.connectors)?.plainAlternativeTo?.(endpoint),
   };
 }
 
@@ -138,12 +139,12 @@ function parseClusterId(given: bigint | string): bigint {
 
 const schemeOf = (endpoint: string): string => /^(\w+):\/\//.exec(stripPlainScheme(endpoint))?.[1] ?? 'tcp';
 
-const findConnector = (endpoint: string, ways: readonly PeerConnector[]): PeerConnector | undefined =>
-  ways.find(({ scheme }) => scheme === schemeOf(endpoint));
+const findConnector = (endpoint: string, connectors: readonly PeerConnector[]): PeerConnector | undefined =>
+  connectors.find(({ scheme }) => scheme === schemeOf(endpoint));
 
 /** @throws KvError UNAVAILABLE if this node has no connector for the endpoint's scheme. */
-function connectorFor(endpoint: string, ways: readonly PeerConnector[]): PeerConnector {
-  const connector = findConnector(endpoint, ways);
+function connectorFor(endpoint: string, connectors: readonly PeerConnector[]): PeerConnector {
+  const connector = findConnector(endpoint, connectors);
   if (connector !== undefined) return connector;
   const scheme = schemeOf(endpoint);
   throw new KvError(

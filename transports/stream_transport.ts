@@ -61,7 +61,7 @@ export class StreamTransport implements Transport {
     if (this.#events !== undefined) throw new KvError('INTERNAL', 'the transport was started before');
     this.#events = events;
     const addresses = await Promise.all(
-      this.#settings.ways.map((connector) =>
+      this.#settings.connectors.map((connector) =>
         connector.listen({
           accept: (socket) => this.#accept(socket, connector),
           acceptFailed: (reason) => this.#settings.onEvent({ type: 'acceptFailed', reason }),
@@ -176,7 +176,7 @@ export class StreamTransport implements Transport {
     this.#renewal.stop();
     for (const peer of this.#outgoing.values()) peer.close('the transport was closed');
     this.#outgoing.clear();
-    const connectorsClosed = this.#settings.ways.map((connector) => connector.close());
+    const connectorsClosed = this.#settings.connectors.map((connector) => connector.close());
     const connections = [...this.#openConnections];
     for (const connection of connections) connection.destroy('the transport was closed');
     await Promise.all([...connectorsClosed, ...connections.map((connection) => connection.socketClosed)]);

@@ -97,7 +97,7 @@ export class TlsSockets implements SocketLayer {
       credentials,
       clientCertificates: 'judged',
       // Always accept plaintext here. If it is not allowed, the peer protocol rejects it with an explanation.
-      takesPlain: true,
+      acceptsPlain: true,
       handshakeTimeoutMs,
       accept: (socket, rawSocket) => {
         this.#handshakes.delete(rawSocket);

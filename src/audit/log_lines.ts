@@ -20,7 +20,7 @@ export interface LogLine {
   /** The line without its LF. Valid until the next chunk is read. */
   readonly bytes: Buffer;
   /** False if the line has no LF, because the file ends or the line is too long. */
-  readonly isWhole: boolean;
+  readonly isComplete: boolean;
 }
 
 /**
@@ -45,12 +45,12 @@ async function* linesOf(disk: Disk, directory: string, name: string): AsyncGener
       const lines: LogLine[] = [];
       let at = 0;
       for (let end = bytes.indexOf(LINE_END); end >= 0; end = bytes.indexOf(LINE_END, at)) {
-        lines.push({ file: name, line: ++line, bytes: bytes.subarray(at, end), isWhole: true });
+        lines.push({ file: name, line: ++line, bytes: bytes.subarray(at, end), isComplete: true });
         at = end + 1;
       }
       rest = bytes.subarray(at);
       if (rest.length > 0 && (count === 0 || rest.length > MAX_LINE_BYTES)) {
-        lines.push({ file: name, line: ++line, bytes: rest, isWhole: false });
+        lines.push({ file: name, line: ++line, bytes: rest, isComplete: false });
         rest = Buffer.alloc(0);
       }
       if (lines.length > 0) yield lines;

@@ -103,10 +103,10 @@ class LogVerifier {
   }
 
   checkLine(line: LogLine): void {
-    const record = line.isWhole ? parseRecord(line.bytes) : undefined;
+    const record = line.isComplete ? parseRecord(line.bytes) : undefined;
     if (record === undefined) {
       const after = this.#last === undefined ? '' : ` after record ${this.#last.sequence}`;
-      if (line.isWhole) this.#reportProblem('unreadable', line, `the line${after} is no record`);
+      if (line.isComplete) this.#reportProblem('unreadable', line, `the line${after} is no record`);
       else
         this.#reportProblem(
           'cut off',

@@ -102,13 +102,13 @@ export class Leases {
    * REQUIRES: the lease's index rows are loaded.
    */
   attachedKeys(id: bigint): Uint8Array[] {
-    const most = this.table.get(id)?.keys ?? 0;
+    const maxKeys = this.table.get(id)?.keys ?? 0;
     const names: Uint8Array[] = [];
     const walk = {
       ...leaseRows(id),
       revision: this.writer.revision,
       reverse: false,
-      most,
+      maxKeys,
       withValues: () => false,
     };
     walkRange(this.engine, walk, ({ key }) => {

@@ -156,8 +156,8 @@ export class Transactions {
       revision: writer.revision,
       compactRevision: this.options.compactRevision(),
       valuesWanted: writer.needsPrevious,
-      looks: { keys: limits.maxDeleteRangeKeys },
-      spareBytes: writer.writeBudgetBytes,
+      scanBudget: { keys: limits.maxDeleteRangeKeys },
+      writeBudgetBytes: writer.writeBudgetBytes,
       attachments: new LeaseAttachCheck(leases, engine, limits.maxLeaseKeys),
       quotas,
     };
@@ -168,7 +168,7 @@ export class Transactions {
     const { engine, writer } = this;
     const startRevision = writer.revision;
     if (plan.writes) writer.revision = startRevision + 1;
-    writer.writeBudgetBytes = plan.spareBytesLeft;
+    writer.writeBudgetBytes = plan.writeBudgetBytesLeft;
     const result = new Execution(engine, writer, plan, startRevision, conflict).branch(plan.decision);
     writer.publish();
     return result;

@@ -51,7 +51,7 @@ export interface TxnPlan {
   /** Remaining result size budget for ranges with a limit. */
   resultBytesLeft: number;
   /** Remaining `MAX_WRITE_AMPLIFICATION_BYTES` budget. */
-  spareBytesLeft: number;
+  writeBudgetBytesLeft: number;
 }
 /** Checks whether a put may attach its key to a lease (leases.ts). Called once per put. */
 export interface AttachmentRules {
@@ -65,9 +65,9 @@ export interface PlanContext {
   /** Whether to copy the values of deleted records even without `prevKv`. */
   readonly valuesWanted: boolean;
   /** Remaining scan budget for compares and ranges. */
-  readonly looks: ScanBudget;
+  readonly scanBudget: ScanBudget;
   /** `MAX_WRITE_AMPLIFICATION_BYTES` minus the amount used by the entry's earlier commands. */
-  readonly spareBytes: number;
+  readonly writeBudgetBytes: number;
   readonly attachments: AttachmentRules;
   readonly quotas: QuotaTable;
 }
@@ -115,7 +115,7 @@ function validateOperations(
 export function chooseBranches(txn: TxnBody, context: PlanContext): BranchChoice | Refusal {
   let succeeded = true;
   for (const compare of txn.compares) {
-    const holds = compareHolds(compare, context.engine, context.revision, context.looks);
+    const holds = compareHolds(compare, context.engine, context.revision, context.scanBudget);
     if (holds === undefined) return tooManyKeys(context.limits);
     if (!holds) {
       succeeded = false;
@@ -167,7 +167,7 @@ class Planner {
       ranges: [],
       writes: false,
       resultBytesLeft: maxCommandBytes,
-      spareBytesLeft: context.spareBytes,
+      writeBudgetBytesLeft: context.writeBudgetBytes,
     };
     this.deletesLeft = maxDeleteRangeKeys;
     this.growth = context.quotas.active ? context.quotas.growth() : undefined;
@@ -232,8 +232,8 @@ class Planner {
       if (record !== undefined) this.planRemoval(record, prevKv, withValues, victims);
     } else {
       const readValues = withValues || this.growth !== undefined;
-      const most = this.deletesLeft + 1;
-      const range = { start: key, end, revision, reverse: false, most, withValues: () => readValues };
+      const maxKeys = this.deletesLeft + 1;
+      const range = { start: key, end, revision, reverse: false, maxKeys, withValues: () => readValues };
       walkRange(engine, range, (record) => {
         if (--this.deletesLeft < 0) this.firstRefusal = tooManyDeletes(this.context.limits);
         else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, withValues, victims);
@@ -273,7 +273,7 @@ class Planner {
     const bytesLeft = Math.max(0, plan.resultBytesLeft);
     const collector = operation.limit > 0 ? undefined : new RangeCollector(operation, bytesLeft);
     if (refusal === undefined) this.scan(operation, collector);
-    if (refusal !== undefined || context.looks.keys < 0) {
+    if (refusal !== undefined || context.scanBudget.keys < 0) {
       this.rangeRefusal = refusal ?? tooManyKeys(context.limits);
       return;
     }
@@ -293,9 +293,9 @@ class Planner {
 
   /** Scans a range and charges the scan budget. Single-key reads are free. */
   private scan(operation: RangeOp, collector: RangeCollector | undefined): void {
-    const { engine, revision, looks } = this.context;
-    const seen = scanRange(operation, engine, revision, looks.keys, collector);
-    if (operation.end !== undefined) looks.keys -= seen;
+    const { engine, revision, scanBudget } = this.context;
+    const seen = scanRange(operation, engine, revision, scanBudget.keys, collector);
+    if (operation.end !== undefined) scanBudget.keys -= seen;
   }
 
   private putBytesIn(operation: RangeOp): number {
@@ -305,9 +305,9 @@ class Planner {
 
   /** Charges the write budget for deleting or rewriting a record and its index rows. False if exceeded. */
   private chargeWrite(record: StoredRecord, valueBytes: number): boolean {
-    this.plan.spareBytesLeft -= tombstoneBytes(record) + valueBytes;
-    if (this.plan.spareBytesLeft < 0) this.firstRefusal ??= WRITE_BUDGET_EXCEEDED;
-    return this.plan.spareBytesLeft >= 0;
+    this.plan.writeBudgetBytesLeft -= tombstoneBytes(record) + valueBytes;
+    if (this.plan.writeBudgetBytesLeft < 0) this.firstRefusal ??= WRITE_BUDGET_EXCEEDED;
+    return this.plan.writeBudgetBytesLeft >= 0;
   }
 
   private chargeResult(bytes: number): boolean {

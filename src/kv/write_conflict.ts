@@ -48,9 +48,9 @@ export function findWriteConflict(operations: readonly Operation[]): WriteConfli
   }
   if (writes === 0 || (writes === 1 && simple)) return 'disjoint';
   if (simple && distinct(singleKeys(operations))) return 'disjoint';
-  const found: { meeting: WriteConflict } = { meeting: 'disjoint' };
+  const found: { conflict: WriteConflict } = { conflict: 'disjoint' };
   intervalsOf(operations, found);
-  return found.meeting;
+  return found.conflict;
 }
 
 function singleKeys(operations: readonly Operation[]): readonly Uint8Array[] {
@@ -90,7 +90,7 @@ function distinctHashes(keys: readonly Uint8Array[]): boolean {
  * Returns the sorted key intervals that the operations may write. Records the most severe conflict in
  * `found`.
  */
-function intervalsOf(operations: readonly Operation[], found: { meeting: WriteConflict }): Interval[] {
+function intervalsOf(operations: readonly Operation[], found: { conflict: WriteConflict }): Interval[] {
   const intervals: Interval[] = [];
   for (let item = 0; item < operations.length; item++) {
     const operation = operations[item] as Operation;
@@ -111,7 +111,7 @@ function intervalsOf(operations: readonly Operation[], found: { meeting: WriteCo
   }
   // Deletes sort first on ties, because a delete that starts at a put's key covers it.
   intervals.sort((a, b) => compareKeys(a.start, b.start) || Number(b.isDelete) - Number(a.isDelete));
-  found.meeting = worseConflict(found.meeting, sweep(intervals));
+  found.conflict = worseConflict(found.conflict, sweep(intervals));
   return intervals;
 }
 

@@ -68,7 +68,7 @@ export function stepFollower(state: RaftState, message: Message): void {
     case 'readIndexResponse':
       onReadIndexResponse(state, message);
       break;
-    default: // Late answers to requests of a role this node no longer has.
+    default: // Ignore late responses to requests from an earlier role.
       break;
   }
 }

@@ -101,7 +101,7 @@ export function stepLeader(state: RaftState, message: Message): void {
       progress.recentlyActive = true;
       onSnapshotChunkResponse(state, progress, message);
       break;
-    default: // A leader has no use for the others: they are late answers of its election.
+    default: // Ignore late responses from the election.
       break;
   }
 }

@@ -35,7 +35,7 @@ export interface DoorParts {
   /** The registry served at `/metrics`. The doors add their own families to it. */
   readonly metrics: MetricsRegistry;
   readonly tls: ClientTls;
-  readonly life: NodeLifecycle;
+  readonly lifecycle: NodeLifecycle;
   /** True if a tracer is configured. */
   readonly traces: boolean;
 }
@@ -51,7 +51,7 @@ export interface Doors {
 export async function openDoors(
   options: DoorOptions,
   { config, addresses, bus, ports }: NetworkOptions,
-  { service, metrics, tls, life, traces }: DoorParts,
+  { service, metrics, tls, lifecycle, traces }: DoorParts,
 ): Promise<Doors> {
   const { limits } = config;
   const { maxConnections, maxConnectionsPerAddress } = config.server;
@@ -72,7 +72,7 @@ export async function openDoors(
     bounds,
     answers,
     listen: traffic.wrapListen('http', tls.listen),
-    life,
+    life: lifecycle,
     metrics: () => prometheusText(metrics.collect()),
     http1: http1Server,
     moreHttp: (others) =>
@@ -81,7 +81,7 @@ export async function openDoors(
         onError: (error, requestId) => log('a request failed', { error, requestId }),
       }),
   });
-  addClientMetrics(metrics, { traffic, answers, bounds });
+  addClientMetrics(metrics, { traffic, responseBudget: answers, bounds });
   addGrpcMetrics(metrics, etcd.counts);
   const protocol = {
     service,

@@ -85,7 +85,7 @@ function probe(
   { ports, ways }: JoinOptions,
 ): Promise<ProbedRoute> {
   const { id, peerAddress: address } = member;
-  return probePeer({ clusterId, id, address, ports, ways, timeoutMs: PROBE_TIMEOUT_MS });
+  return probePeer({ clusterId, id, address, ports, connectors: ways, timeoutMs: PROBE_TIMEOUT_MS });
 }
 
 function leaderUnreachableError(leader: MemberInfo | undefined, cause: unknown): KvError {

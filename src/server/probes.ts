@@ -38,7 +38,7 @@ const PUBLIC_PAGES = new Set(['/health', '/version', '/metrics']);
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
 export interface Probes {
-  readonly life: NodeLifecycle;
+  readonly lifecycle: NodeLifecycle;
   /** Called once the node is running. It may still have to catch up. */
   opened(node: KvorumNode): void;
   /** Called once the doors are open, to serve their public endpoints on the probe port too. */
@@ -58,31 +58,31 @@ export async function openProbes(
   ports: Ports,
   logger: Logger,
 ): Promise<Probes> {
-  const life = new NodeLifecycle();
+  const lifecycle = new NodeLifecycle();
   let pages: HttpHandler | undefined;
   const port =
     listen === 'none'
       ? undefined
       : await openPort(probeAddress(listen), ports, logger, (request, response) =>
-          respond(life, pages, request, response),
+          respond(lifecycle, pages, request, response),
         );
   return {
-    life,
+    lifecycle,
     opened(node) {
-      life.opened(node.service);
-      void untilCaughtUp(node, life, ports).then(() => life.started());
+      lifecycle.opened(node.service);
+      void untilCaughtUp(node, lifecycle, ports).then(() => lifecycle.started());
     },
     serve: (given) => {
       pages = given;
     },
     async drain(node) {
-      life.stopping();
-      if (life.failure !== undefined) return;
+      lifecycle.stopping();
+      if (lifecycle.failure !== undefined) return;
       if (drainMs > 0) await new Promise<void>((resolve) => ports.timers.after(drainMs, resolve));
       await transferLeadership(node, logger);
     },
     async close() {
-      life.stopping();
+      lifecycle.stopping();
       await port?.close();
     },
   };
@@ -94,11 +94,11 @@ export async function openProbes(
  */
 async function untilCaughtUp(
   { service }: KvorumNode,
-  life: NodeLifecycle,
+  lifecycle: NodeLifecycle,
   { clock, timers }: Ports,
 ): Promise<void> {
   const leaderDeadlineMs = clock.monotonicMs() + LEADER_WAIT_MS;
-  while (!life.isStopping && life.failure === undefined) {
+  while (!lifecycle.isStopping && lifecycle.failure === undefined) {
     if (service.summary().leader !== 0) {
       if (await canServeReads(service)) return;
     } else if (clock.monotonicMs() >= leaderDeadlineMs) return;
@@ -132,14 +132,14 @@ async function transferLeadership({ service }: KvorumNode, logger: Logger): Prom
 }
 
 function respond(
-  life: NodeLifecycle,
+  lifecycle: NodeLifecycle,
   pages: HttpHandler | undefined,
   request: HttpRequest,
   response: HttpResponse,
 ): void {
   const { method, path, query } = request;
   if (method !== 'GET' && method !== 'HEAD') return response.send(405, TEXT_TYPE, 'Method Not Allowed\n');
-  const page = probePage(life, path, query);
+  const page = probePage(lifecycle, path, query);
   if (page !== undefined) void page.then(({ status, type, body }) => response.send(status, type, body));
   else if (!PUBLIC_PAGES.has(path)) response.send(404, TEXT_TYPE, 'Not Found\n');
   else if (pages === undefined) response.send(503, TEXT_TYPE, 'the node is starting\n');
@@ -154,7 +154,13 @@ async function openPort(
 ): Promise<{ close(): Promise<void> }> {
   const answers = new ResponseBudget({ limitBytes: MAX_RESPONSE_BYTES, ports });
   const ids = new RequestIds(ports.random);
-  const http = http1Server({ handler, maxBodyBytes: MAX_BODY_BYTES, answers, ids, timers: ports.timers });
+  const http = http1Server({
+    handler,
+    maxBodyBytes: MAX_BODY_BYTES,
+    responseBudget: answers,
+    ids,
+    timers: ports.timers,
+  });
   const open = new Set<ByteStream>();
   const accept = (stream: ByteStream): void => {
     stream.on('error', () => stream.destroy());

@@ -29,7 +29,7 @@ export interface TlsAcceptorOptions {
   readonly credentials: TlsCredentials;
   readonly clientCertificates: CertificateRequestMode;
   /** Whether plaintext connections are also accepted. */
-  readonly takesPlain: boolean;
+  readonly acceptsPlain: boolean;
   readonly handshakeTimeoutMs: number;
   /** ALPN protocols, in order of preference. */
   readonly protocols?: readonly string[] | undefined;
@@ -73,7 +73,7 @@ export class TlsAcceptor {
     }
     peek(stream, 2, (head) => {
       if (head[0] === HANDSHAKE && head[1] === MAJOR_VERSION) this.#startHandshake(stream);
-      else if (this.#options.takesPlain) this.#options.accept(stream, stream);
+      else if (this.#options.acceptsPlain) this.#options.accept(stream, stream);
       else {
         this.#options.onRejected('a connection without TLS', stream.remoteAddress);
         stream.destroy();

@@ -19,25 +19,25 @@ import { NatsServer } from '../nats/nats_server.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import {
-  EtcdRefusal,
+  EtcdStatusError,
   type EtcdTransport,
   grpcTransport,
   jsonTransport,
 } from './conformance/etcd_transport.ts';
-import { type OneServer, startOneServer } from './conformance/one_server.ts';
+import { startTestServer, type TestServer } from './conformance/one_server.ts';
 import { RestClient } from './rest/rest_client.ts';
 
-const NOBODY = 99;
+const UNKNOWN_MEMBER_ID = 99;
 const PASSWORD = 'p';
 const binaries = requireBinaries(['nats-server']);
 let nats: NatsServer | undefined;
-let one: OneServer;
+let testServer: TestServer;
 let root: Store;
 
 test.before(async () => {
   nats = binaries && (await NatsServer.start(binaries['nats-server']));
-  one = await startOneServer(nats && { nats: { servers: nats.address } });
-  root = one.embedded();
+  testServer = await startTestServer(nats && { nats: { servers: nats.address } });
+  root = testServer.embedded();
   for (const action of ACTIONS) {
     await root.auth.addUser(action, PASSWORD);
     await root.auth.addRole(action);
@@ -50,18 +50,22 @@ test.before(async () => {
 });
 
 test.after(async () => {
-  await one.stop();
+  await testServer.stop();
   await nats?.stop();
 });
 
 /**
  * Admin calls, each with the permission it requires and a function that returns whether the server denies it.
  */
-type Asked = readonly (readonly [needs: AdminAction, what: string, isRefused: () => Promise<boolean>])[];
+type PermissionChecks = readonly (readonly [
+  needs: AdminAction,
+  what: string,
+  isRefused: () => Promise<boolean>,
+])[];
 
-const refusedBy = (run: () => Promise<unknown>) => async () => (await codeOf(run)) === 'PERMISSION_DENIED';
+const denialCheck = (run: () => Promise<unknown>) => async () => (await codeOf(run)) === 'PERMISSION_DENIED';
 
-function ofStore(store: Store): Asked {
+function storeChecks(store: Store): PermissionChecks {
   const { upkeep } = store;
   const calls: readonly (readonly [AdminAction, string, () => Promise<unknown>])[] = [
     ['users', 'users', () => store.auth.users()],
@@ -71,14 +75,18 @@ function ofStore(store: Store): Asked {
     ['quotas', 'setQuota', () => upkeep.setQuota('q/', { maxKeys: 9 })],
     ['quotas', 'quotas', () => upkeep.quotas()],
     ['quotas', 'removeQuota', () => upkeep.removeQuota('q/')],
-    ['alarms', 'changeAlarm', () => upkeep.changeAlarm('clear', { type: 'corrupt', member: NOBODY })],
+    [
+      'alarms',
+      'changeAlarm',
+      () => upkeep.changeAlarm('clear', { type: 'corrupt', member: UNKNOWN_MEMBER_ID }),
+    ],
     ['maintenance', 'hash', () => upkeep.hash()],
     ['maintenance', 'nodeHash', () => upkeep.nodeHash()],
   ];
-  return calls.map(([needs, what, run]) => [needs, what, refusedBy(run)]);
+  return calls.map(([needs, what, run]) => [needs, what, denialCheck(run)]);
 }
 
-function ofEtcd(transport: EtcdTransport): Asked {
+function etcdChecks(transport: EtcdTransport): PermissionChecks {
   const asks =
     <Q extends object, R extends object>(
       path: string,
@@ -91,19 +99,21 @@ function ofEtcd(transport: EtcdTransport): Asked {
       try {
         for await (const _ of transport.call(method, request.create(message))) break;
       } catch (error) {
-        if (!(error instanceof EtcdRefusal)) throw error;
+        if (!(error instanceof EtcdStatusError)) throw error;
         return error.message === 'etcdserver: permission denied';
       }
       return false;
     };
   const { MemberRemoveRequest, MemberRemoveResponse, SnapshotRequest, SnapshotResponse } = cluster;
   const { AlarmRequest, AlarmResponse, HashKVRequest, HashKVResponse } = cluster;
-  const cleared = { action: 2, memberID: BigInt(NOBODY), alarm: 2 };
+  const cleared = { action: 2, memberID: BigInt(UNKNOWN_MEMBER_ID), alarm: 2 };
   return [
     [
       'members',
       'MemberRemove',
-      asks('Cluster/MemberRemove', MemberRemoveRequest, MemberRemoveResponse, { ID: BigInt(NOBODY) }),
+      asks('Cluster/MemberRemove', MemberRemoveRequest, MemberRemoveResponse, {
+        ID: BigInt(UNKNOWN_MEMBER_ID),
+      }),
     ],
     ['users', 'UserList', asks('Auth/UserList', auth.AuthUserListRequest, auth.AuthUserListResponse)],
     ['backup', 'Snapshot', asks('Maintenance/Snapshot', SnapshotRequest, SnapshotResponse)],
@@ -113,17 +123,21 @@ function ofEtcd(transport: EtcdTransport): Asked {
   ];
 }
 
-function ofRest(address: string, token: string): Asked {
+function restChecks(address: string, token: string): PermissionChecks {
   const rest = new RestClient(address);
   const asks = (method: string, path: string, body?: object) => async (): Promise<boolean> => {
     const headers = { authorization: `Bearer ${token}` };
-    const response = await rest.ask(path, { method, headers, ...(body && { body: JSON.stringify(body) }) });
+    const response = await rest.request(path, {
+      method,
+      headers,
+      ...(body && { body: JSON.stringify(body) }),
+    });
     await response.arrayBuffer();
     return response.status === 403;
   };
   return [
-    ['members', 'DELETE members', asks('DELETE', `members/${NOBODY}`)],
-    ['members', 'POST leader', asks('POST', `leader?to=${NOBODY}`)],
+    ['members', 'DELETE members', asks('DELETE', `members/${UNKNOWN_MEMBER_ID}`)],
+    ['members', 'POST leader', asks('POST', `leader?to=${UNKNOWN_MEMBER_ID}`)],
     ['backup', 'GET snapshot', asks('GET', 'snapshot')],
     ['compaction', 'POST compact', asks('POST', 'compact?revision=0')],
     ['quotas', 'GET quotas', asks('GET', 'quotas')],
@@ -133,17 +147,17 @@ function ofRest(address: string, token: string): Asked {
 for (const user of ACTIONS) {
   test(`who has the action ${user} has no other, whichever the door`, async () => {
     const named = { user, password: PASSWORD };
-    const { token } = await one.server.service.auth.authenticate(user, PASSWORD);
-    const admin = connectAdmin({ endpoints: [one.tcp], ports: realPorts(), ...named });
-    const stores = [await connect({ endpoints: [one.tcp], ...named })];
+    const { token } = await testServer.server.service.auth.authenticate(user, PASSWORD);
+    const admin = connectAdmin({ endpoints: [testServer.tcp], ports: realPorts(), ...named });
+    const stores = [await connect({ endpoints: [testServer.tcp], ...named })];
     if (nats !== undefined) stores.push(await connect({ nats: { servers: [nats.address] }, ...named }));
-    const etcd = [grpcTransport(one.etcd, token), jsonTransport(one.etcd, token)];
-    const asked: Asked = [
-      ['members', 'memberRemove', refusedBy(() => admin.memberRemove(NOBODY))],
-      ['members', 'moveLeader', refusedBy(() => admin.moveLeader(NOBODY))],
-      ...stores.flatMap(ofStore),
-      ...etcd.flatMap(ofEtcd),
-      ...ofRest(one.tcp, token),
+    const etcd = [grpcTransport(testServer.etcd, token), jsonTransport(testServer.etcd, token)];
+    const asked: PermissionChecks = [
+      ['members', 'memberRemove', denialCheck(() => admin.memberRemove(UNKNOWN_MEMBER_ID))],
+      ['members', 'moveLeader', denialCheck(() => admin.moveLeader(UNKNOWN_MEMBER_ID))],
+      ...stores.flatMap(storeChecks),
+      ...etcd.flatMap(etcdChecks),
+      ...restChecks(testServer.tcp, token),
     ];
     try {
       for (const [needs, what, isRefused] of asked) assert.is(await isRefused(), needs !== user, what);

@@ -11,19 +11,19 @@ export class FakeAuth implements AuthService {
   enabled = false;
   /** Tokens of an earlier generation are rejected. */
   generation = 1;
-  authenticated = 0;
-  renewed = 0;
+  loginCount = 0;
+  renewalCount = 0;
   /** Token lifetime. 0 means that tokens never expire. */
   ttlMs = 0;
 
   async authenticate(name: string, password: string): Promise<LoginResult> {
     if (!this.enabled) throw new KvError('AUTH_NOT_ENABLED', 'authentication is not enabled');
     if (this.passwords.get(name) !== password) throw new KvError('AUTH_FAILED', 'authentication failed');
-    this.authenticated++;
-    return this.#signedIn(name);
+    this.loginCount++;
+    return this.#issueToken(name);
   }
 
-  #signedIn(user: string): LoginResult {
+  #issueToken(user: string): LoginResult {
     const identity = {
       user,
       generation: this.generation,
@@ -35,15 +35,15 @@ export class FakeAuth implements AuthService {
   async renew(token: string): Promise<LoginResult> {
     const identity = this.identify(token);
     if (identity === undefined) throw new KvError('AUTH_NOT_ENABLED', 'authentication is not enabled');
-    this.renewed++;
-    return this.#signedIn(identity.user);
+    this.renewalCount++;
+    return this.#issueToken(identity.user);
   }
 
   identify(token: string): Identity | undefined {
     if (!this.enabled) return undefined;
     const [user = '', generation, expiresAtMs = 0] = token.split('.');
     const identity = { user, generation: Number(generation), expiresAtMs: Number(expiresAtMs) };
-    this.#refuseOld(identity);
+    this.#rejectStale(identity);
     return identity;
   }
 
@@ -57,10 +57,10 @@ export class FakeAuth implements AuthService {
   check(identity: Identity | undefined): void {
     if (!this.enabled) return;
     if (identity === undefined) throw new KvError('USER_EMPTY', 'nobody is named');
-    this.#refuseOld(identity);
+    this.#rejectStale(identity);
   }
 
-  #refuseOld({ generation, expiresAtMs }: Identity): void {
+  #rejectStale({ generation, expiresAtMs }: Identity): void {
     if (generation !== this.generation || (expiresAtMs !== 0 && expiresAtMs <= Date.now()))
       throw new KvError('UNAUTHENTICATED', 'authenticate again');
   }

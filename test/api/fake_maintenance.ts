@@ -14,22 +14,22 @@ import type {
   UpgradeStatus,
 } from '../../src/wire/messages/maintenance_messages.ts';
 
-export const SOME_HASH: KeyHash = {
+export const SAMPLE_HASH: KeyHash = {
   revision: 7,
   compactRevision: 3,
   hash: '0123456789abcdef'.repeat(4),
   versions: 12,
 };
-export const SOME_CHUNKS = [100_000, 1, 70_000].map((size, at) => new Uint8Array(size).fill(at + 1));
-export const SOME_ALARM: Alarm = { type: 'nospace', member: 2, byNode: true };
+export const SAMPLE_CHUNKS = [100_000, 1, 70_000].map((size, at) => new Uint8Array(size).fill(at + 1));
+export const SAMPLE_ALARM: Alarm = { type: 'nospace', member: 2, byNode: true };
 
 const LIMITS = { maxBytes: 1_000, maxKeys: 0, maxRequestsPerSecond: 5 };
-export const SOME_QUOTAS: QuotaUsage[] = [
+export const SAMPLE_QUOTAS: QuotaUsage[] = [
   { prefix: Uint8Array.of(1), ...LIMITS, counted: false, bytes: 0, keys: 0 },
   { prefix: Uint8Array.of(1, 97, 255), ...LIMITS, counted: true, bytes: 70_000, keys: 3 },
 ];
 
-export const SOME_UPGRADE: UpgradeStatus = {
+export const SAMPLE_UPGRADE: UpgradeStatus = {
   level: 1,
   knownLevel: 2,
   members: [
@@ -43,56 +43,58 @@ export const SOME_UPGRADE: UpgradeStatus = {
 export abstract class FakeMaintenance {
   readonly quotas: QuotaService = {
     set: async (prefix, { maxBytes, maxKeys, maxRequestsPerSecond }) => {
-      await this.enter(`quotas.set ${formatPrefix(prefix)} ${maxBytes} ${maxKeys} ${maxRequestsPerSecond}`);
+      await this.recordCall(
+        `quotas.set ${formatPrefix(prefix)} ${maxBytes} ${maxKeys} ${maxRequestsPerSecond}`,
+      );
       return 8;
     },
     remove: async (prefix) => {
-      await this.enter(`quotas.remove ${formatPrefix(prefix)}`);
+      await this.recordCall(`quotas.remove ${formatPrefix(prefix)}`);
       return 9;
     },
     list: async () => {
-      await this.enter('quotas.list');
-      return { revision: 5, quotas: SOME_QUOTAS };
+      await this.recordCall('quotas.list');
+      return { revision: 5, quotas: SAMPLE_QUOTAS };
     },
     inForce: () => [],
   };
 
   readonly upgrade: UpgradeService = {
     status: async () => {
-      await this.enter('upgrade.status');
-      return SOME_UPGRADE;
+      await this.recordCall('upgrade.status');
+      return SAMPLE_UPGRADE;
     },
     finish: async () => {
-      await this.enter('upgrade.finish');
-      return { ...SOME_UPGRADE, level: 2, heldBack: [], waitingFor: '' };
+      await this.recordCall('upgrade.finish');
+      return { ...SAMPLE_UPGRADE, level: 2, heldBack: [], waitingFor: '' };
     },
   };
 
   /** Records a call. */
-  protected abstract enter(name: string): Promise<void> | undefined;
+  protected abstract recordCall(name: string): Promise<void> | undefined;
 
   async compact({ revision, physical }: CompactRequest): Promise<number> {
-    await this.enter(`compact ${revision}${physical ? ' physical' : ''}`);
+    await this.recordCall(`compact ${revision}${physical ? ' physical' : ''}`);
     return Math.min(revision + 1, Number.MAX_SAFE_INTEGER);
   }
 
   async hash({ revision, compactRevision }: HashRequest): Promise<KeyHash> {
-    await this.enter(`hash ${revision} ${compactRevision}`);
-    return SOME_HASH;
+    await this.recordCall(`hash ${revision} ${compactRevision}`);
+    return SAMPLE_HASH;
   }
 
   async clusterHash(): Promise<ClusterHash> {
-    await this.enter('clusterHash');
+    await this.recordCall('clusterHash');
     const members = [
-      { id: 1, hash: SOME_HASH, problem: '' },
-      { id: 2, hash: { ...SOME_HASH, hash: 'f'.repeat(64) }, problem: '' },
+      { id: 1, hash: SAMPLE_HASH, problem: '' },
+      { id: 2, hash: { ...SAMPLE_HASH, hash: 'f'.repeat(64) }, problem: '' },
       { id: 3, hash: undefined, problem: 'UNAVAILABLE: gone' },
     ];
     return { revision: 7, compactRevision: 3, members, differing: [1, 2] };
   }
 
   async archiveLog({ from }: LogPageRequest): Promise<LogPage> {
-    await this.enter(`archiveLog ${from}`);
+    await this.recordCall(`archiveLog ${from}`);
     const entry = { index: from, term: 2, kind: 0, data: Uint8Array.of(1, 2, 3) } as const;
     return {
       ...{ clusterId: '7', node: 1, members: 3, firstIndex: 2, previousTerm: 1, appliedIndex: from },
@@ -101,8 +103,8 @@ export abstract class FakeMaintenance {
   }
 
   async snapshot(_options?: CallOptions): Promise<SnapshotStream> {
-    await this.enter('snapshot');
-    const parts = SOME_CHUNKS;
+    await this.recordCall('snapshot');
+    const parts = SAMPLE_CHUNKS;
     async function* chunks(): AsyncGenerator<Uint8Array> {
       yield* parts;
     }
@@ -112,12 +114,12 @@ export abstract class FakeMaintenance {
   }
 
   async alarms(): Promise<AlarmsResponse> {
-    await this.enter('alarms');
-    return { revision: 5, alarms: [SOME_ALARM] };
+    await this.recordCall('alarms');
+    return { revision: 5, alarms: [SAMPLE_ALARM] };
   }
 
   async changeAlarm(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
-    await this.enter(`${action} ${alarm.type} ${alarm.member}${alarm.byNode ? ' by a node' : ''}`);
+    await this.recordCall(`${action} ${alarm.type} ${alarm.member}${alarm.byNode ? ' by a node' : ''}`);
     return { revision: 5, alarms: action === 'raise' ? [alarm] : [] };
   }
 }

@@ -74,9 +74,9 @@ export class FakeStore {
         this.sessions.delete(command.session);
         return { type: 'done', revision: this.revision };
       case 'write':
-        return this.once(command.id, () => this.inRevision(() => this.operation(command.operation)));
+        return this.applyOnce(command.id, () => this.inRevision(() => this.operation(command.operation)));
       case 'txn':
-        return this.once(command.id, () =>
+        return this.applyOnce(command.id, () =>
           this.inRevision(() => {
             const results = command.success.map((operation) => this.operation(operation));
             return { type: 'txn', revision: this.revision, succeeded: true, results: results as never[] };
@@ -138,12 +138,12 @@ export class FakeStore {
       throw new KvError('COMPACTED', 'gone', { details: { compactRevision } });
     const watcher: Watcher = { request, sink, next: fromRevision, held: false, done: false };
     this.watchers.add(watcher);
-    this.feed(watcher);
+    this.deliverEvents(watcher);
     return {
       fromRevision,
       resume: () => {
         watcher.held = false;
-        this.feed(watcher);
+        this.deliverEvents(watcher);
       },
       cancel: () => {
         watcher.done = true;
@@ -157,7 +157,7 @@ export class FakeStore {
     return this.watchers.size;
   }
 
-  private feed(watcher: Watcher): void {
+  private deliverEvents(watcher: Watcher): void {
     while (!watcher.held && !watcher.done && watcher.next <= this.revision) {
       const revision = watcher.next++;
       const { start, end } = watcher.request;
@@ -171,7 +171,7 @@ export class FakeStore {
     }
   }
 
-  private once(id: WriteId, run: () => CommandResult): CommandResult {
+  private applyOnce(id: WriteId, run: () => CommandResult): CommandResult {
     if (id.session === 0) return run();
     const session = this.sessions.get(id.session);
     if (session === undefined) throw new KvError('SESSION_EXPIRED', `no session ${id.session}`);
@@ -191,11 +191,11 @@ export class FakeStore {
       this.revision--;
       return { ...result, revision: this.revision };
     }
-    for (const watcher of [...this.watchers]) this.feed(watcher);
+    for (const watcher of [...this.watchers]) this.deliverEvents(watcher);
     return result;
   }
 
-  private ranged(records: StoredRecord[]): CommandResult {
+  private rangeResult(records: StoredRecord[]): CommandResult {
     return { type: 'range', revision: this.revision, records, more: false, count: records.length };
   }
 
@@ -211,7 +211,7 @@ export class FakeStore {
         if (old !== undefined) this.set(operation.key, old.value, old);
         return { type: 'touch', revision, found: old !== undefined };
       case 'range':
-        return this.ranged(old === undefined ? [] : [old]);
+        return this.rangeResult(old === undefined ? [] : [old]);
       case 'delete': {
         const end = operation.end ?? Uint8Array.of(...operation.key, 0);
         const page = this.scan({
@@ -273,13 +273,13 @@ export class FakeService extends FakeMaintenance implements Service {
   async write(command: Uint8Array, options?: CallOptions): Promise<CommandResult> {
     this.lastTimeoutMs = options?.timeoutMs;
     this.auth.check(options?.identity);
-    await this.enter('write');
+    await this.recordCall('write');
     return this.store.apply(decodeCommand(command));
   }
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
     this.auth.check(options?.identity);
-    const entered = this.enter('get');
+    const entered = this.recordCall('get');
     const answer = () => {
       if (request.minRevision > this.store.revision) throw new KvError('FUTURE_REVISION', 'behind');
       return { revision: this.store.revision, record: this.store.at(request.key, request.revision) };
@@ -289,13 +289,13 @@ export class FakeService extends FakeMaintenance implements Service {
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
     this.auth.check(options?.identity);
-    const entered = this.enter('scan');
+    const entered = this.recordCall('scan');
     return entered === undefined ? this.store.scan(request) : entered.then(() => this.store.scan(request));
   }
 
   async range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse> {
     this.auth.check(options?.identity);
-    await this.enter('range');
+    await this.recordCall('range');
     return this.store.range(request);
   }
 
@@ -305,23 +305,23 @@ export class FakeService extends FakeMaintenance implements Service {
 
   async watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle> {
     this.auth.check(options?.identity);
-    await this.enter('watch');
+    await this.recordCall('watch');
     return this.store.watch(request, sink);
   }
 
   readonly leases: LeaseService = {
     keepAlive: async (lease) => {
-      await this.enter('leaseKeepAlive');
+      await this.recordCall('leaseKeepAlive');
       return { revision: this.store.revision, ttlMs: this.leaseTtlsMs.get(lease) ?? 0 };
     },
     timeToLive: async (lease, withKeys) => {
-      await this.enter('leaseTimeToLive');
+      await this.recordCall('leaseTimeToLive');
       const ttlMs = this.leaseTtlsMs.get(lease) ?? 0;
       const keys = withKeys && ttlMs > 0 ? [Uint8Array.of(1, 107)] : [];
       return { revision: this.store.revision, lease, ttlMs, remainingMs: ttlMs - 1, keys };
     },
     list: async () => {
-      await this.enter('leases');
+      await this.recordCall('leases');
       return { revision: this.store.revision, leases: [...this.leaseTtlsMs.keys()] };
     },
   };
@@ -359,43 +359,43 @@ export class FakeService extends FakeMaintenance implements Service {
   }
 
   async clusterStatus(): Promise<NodeStatus[]> {
-    await this.enter('clusterStatus');
+    await this.recordCall('clusterStatus');
     return [this.status(), { ...this.status(), id: 2, role: 'learner' }];
   }
 
   async members(): Promise<MembersResponse> {
-    await this.enter('members');
+    await this.recordCall('members');
     const { leader, members } = this.store;
     return { clusterId: this.status().clusterId, leader, members };
   }
 
   async memberAdd(request: MemberAddRequest): Promise<MemberAddResponse> {
-    await this.enter('memberAdd');
+    await this.recordCall('memberAdd');
     const member: MemberInfo = { id: 9, ...request, role: 'learner', leader: false, matchIndex: 4 };
     return { id: 9, clusterId: this.status().clusterId, members: [member] };
   }
 
   async memberPromote(id: number): Promise<MembersResponse> {
-    await this.enter(`memberPromote ${id}`);
+    await this.recordCall(`memberPromote ${id}`);
     return this.members();
   }
 
   async memberUpdate(id: number, peerAddress: string): Promise<MembersResponse> {
-    await this.enter(`memberUpdate ${id} ${peerAddress}`);
+    await this.recordCall(`memberUpdate ${id} ${peerAddress}`);
     return this.members();
   }
 
   async memberRemove(id: number): Promise<MembersResponse> {
-    await this.enter(`memberRemove ${id}`);
+    await this.recordCall(`memberRemove ${id}`);
     return this.members();
   }
 
   async moveLeader(to: number): Promise<number> {
-    await this.enter(`moveLeader ${to}`);
+    await this.recordCall(`moveLeader ${to}`);
     return to === 0 ? 2 : to;
   }
 
-  protected enter(name: string): Promise<void> | undefined {
+  protected recordCall(name: string): Promise<void> | undefined {
     this.calls.push(name);
     return this.before(name) ?? undefined;
   }

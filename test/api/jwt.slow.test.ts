@@ -7,10 +7,18 @@ import { connect } from '../../src/connect.ts';
 import type { Identity } from '../../src/security/identity.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import { base64 } from '../bytes.ts';
-import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
-import { ecKeys, file, Issuer, keySet, privatePem, publicPem, signed } from '../security/jwt/jwt_lab.ts';
+import {
+  ecKeys,
+  Issuer,
+  keySet,
+  privatePem,
+  publicPem,
+  signedJwt,
+  writePrivateFile,
+} from '../security/jwt/jwt_lab.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { RestClient } from './rest/rest_client.ts';
@@ -27,8 +35,8 @@ let rest: RestClient;
 test.before(async () => {
   issuer.keys = await keySet({ k: theirs });
   await issuer.start();
-  const pub = file(directory, 'pub.pem', publicPem(first));
-  const priv = file(directory, 'priv.pem', privatePem(first));
+  const pub = writePrivateFile(directory, 'pub.pem', publicPem(first));
+  const priv = writePrivateFile(directory, 'priv.pem', privatePem(first));
   const loopback = '127.0.0.1:0';
   server = await startServer({
     path: `${directory}/node`,
@@ -60,25 +68,25 @@ test.before(async () => {
 test.after(async () => {
   await server.stop();
   await issuer.stop();
-  await endAll();
+  await killAll();
 });
 
 const asRoot = () => connect({ endpoints: [server.clientAddress], user: 'root', password: 'secret' });
 const login = async (authorization: string): Promise<string> =>
   (await rest.json('login', { method: 'POST', headers: { authorization } })).token;
-const password = (user: string): string => `Basic ${base64(`${user}:secret`)}`;
+const basicAuth = (user: string): string => `Basic ${base64(`${user}:secret`)}`;
 const inSeconds = (seconds: number): number => Math.floor(Date.now() / 1_000) + seconds;
-const outside = (claims: object): Promise<string> =>
-  signed({ iss: ISSUER, aud: 'kvorum', exp: inSeconds(600), iat: inSeconds(0), ...claims }, theirs, {
+const externalToken = (claims: object): Promise<string> =>
+  signedJwt({ iss: ISSUER, aud: 'kvorum', exp: inSeconds(600), iat: inSeconds(0), ...claims }, theirs, {
     kid: 'k',
   });
 
 /** Sends a put with these headers and returns the HTTP status. */
-async function puts(headers: Record<string, string>, key = 'app/a'): Promise<number> {
-  return (await rest.ask(`kv/${key}`, { method: 'PUT', body: 'x', headers })).status;
+async function putStatus(headers: Record<string, string>, key = 'app/a'): Promise<number> {
+  return (await rest.request(`kv/${key}`, { method: 'PUT', body: 'x', headers })).status;
 }
 
-async function getsJson(headers: Record<string, string>): Promise<number> {
+async function gatewayGetStatus(headers: Record<string, string>): Promise<number> {
   const body = JSON.stringify({ key: base64('app/a') });
   const url = `http://${server.clientAddress}/v3/kv/range`;
   const answer = await fetch(url, { method: 'POST', body, headers });
@@ -87,7 +95,7 @@ async function getsJson(headers: Record<string, string>): Promise<number> {
 }
 
 test('a token is taken in both headers, with and without Bearer, by REST and the JSON gateway', async () => {
-  const token = await login(password('ann'));
+  const token = await login(basicAuth('ann'));
   assert.is(token.split('.').length, 3);
   for (const headers of [
     { authorization: `Bearer ${token}` },
@@ -95,90 +103,97 @@ test('a token is taken in both headers, with and without Bearer, by REST and the
     { token },
     { token: `bearer ${token}` },
   ]) {
-    assert.is(await puts(headers), 200, Object.keys(headers).join());
-    assert.is(await puts(headers, 'other'), 403);
-    assert.is(await getsJson(headers), 200);
+    assert.is(await putStatus(headers), 200, Object.keys(headers).join());
+    assert.is(await putStatus(headers, 'other'), 403);
+    assert.is(await gatewayGetStatus(headers), 200);
   }
-  assert.equal([await puts({}), await getsJson({})], [401, 400]);
+  assert.equal([await putStatus({}), await gatewayGetStatus({})], [401, 400]);
   for (const wrong of [`${token}x`, 'a.b.c', `Bearer ${token.replace(/\..*\./, '.e30.')}`]) {
-    assert.is(await puts({ authorization: wrong }), 401);
-    assert.is(await getsJson({ authorization: wrong }), 401);
+    assert.is(await putStatus({ authorization: wrong }), 401);
+    assert.is(await gatewayGetStatus({ authorization: wrong }), 401);
   }
 });
 
 test('a valid token gives another, until the password changes', async () => {
-  const token = await login(password('ann'));
+  const token = await login(basicAuth('ann'));
   const next = await login(`Bearer ${token}`);
   assert.is.not(next, token);
-  assert.is(await puts({ authorization: next }), 200);
+  assert.is(await putStatus({ authorization: next }), 200);
   await using root = await asRoot();
   await root.auth.changePassword('ann', 'secret');
-  for (const old of [token, next]) assert.is(await puts({ authorization: old }), 401);
-  assert.is(await puts({ authorization: await login(password('ann')) }), 200);
+  for (const old of [token, next]) assert.is(await putStatus({ authorization: old }), 401);
+  assert.is(await putStatus({ authorization: await login(basicAuth('ann')) }), 200);
 });
 
 test('a token that only names a user stands for the user as of now', async () => {
   await using root = await asRoot();
   // A token with the claims that etcd issues.
-  const token = await signed({ username: 'ann', revision: 1, exp: inSeconds(600) }, first);
-  assert.is(await puts({ token }), 200);
+  const token = await signedJwt({ username: 'ann', revision: 1, exp: inSeconds(600) }, first);
+  assert.is(await putStatus({ token }), 200);
   await using ann = await connect({ endpoints: [server.clientAddress], token });
   await ann.put('app/a', '1');
   await root.auth.changePassword('ann', 'secret');
   await ann.put('app/a', '2');
-  assert.is(await puts({ token }), 200);
+  assert.is(await putStatus({ token }), 200);
   await root.auth.revokeRole('ann', 'app');
-  assert.is(await puts({ token }), 403);
+  assert.is(await putStatus({ token }), 403);
   await root.auth.deleteUser('ann');
-  assert.is(await puts({ token }), 401);
+  assert.is(await putStatus({ token }), 401);
   assert.is(await codeOf(ann.put('app/a', '3', { timeoutMs: 1_000 })), 'UNAUTHENTICATED');
   await root.auth.addUser('ann', 'secret');
   await root.auth.grantRole('ann', 'app');
-  assert.is(await puts({ token }), 200);
+  assert.is(await putStatus({ token }), 200);
 });
 
 test('users of an outside issuer have the roles of their tokens; root and who has a password keep theirs', async () => {
   await using root = await asRoot();
-  const bob = await outside({ sub: 'bob', roles: ['app', 'root', 'unknown'] });
-  assert.is(await puts({ token: bob }), 200);
+  const bob = await externalToken({ sub: 'bob', roles: ['app', 'root', 'unknown'] });
+  assert.is(await putStatus({ token: bob }), 200);
   assert.equal((await root.auth.user('bob')).roles, ['app']);
-  const later = await outside({ sub: 'bob', roles: ['other'], iat: inSeconds(1) });
-  assert.is(await puts({ token: later }), 403);
+  const later = await externalToken({ sub: 'bob', roles: ['other'], iat: inSeconds(1) });
+  assert.is(await putStatus({ token: later }), 403);
   assert.equal((await root.auth.user('bob')).roles, ['other']);
-  assert.is(await puts({ token: await outside({ sub: 'bob', roles: ['app'], iat: inSeconds(-9) }) }), 403);
+  assert.is(
+    await putStatus({ token: await externalToken({ sub: 'bob', roles: ['app'], iat: inSeconds(-9) }) }),
+    403,
+  );
   assert.equal((await root.auth.user('bob')).roles, ['other'], 'an older token changes nothing');
-  assert.is(await puts({ token: await outside({ sub: 'ann', roles: ['other'] }) }), 200);
+  assert.is(await putStatus({ token: await externalToken({ sub: 'ann', roles: ['other'] }) }), 200);
   assert.equal((await root.auth.user('ann')).roles, ['app']);
-  assert.is(await puts({ token: await outside({ sub: 'root', roles: [] }) }, 'any'), 401);
-  assert.is(await puts({ token: await outside({ sub: 'carl', roles: ['root'] }) }), 401, 'nobody is made');
+  assert.is(await putStatus({ token: await externalToken({ sub: 'root', roles: [] }) }, 'any'), 401);
+  assert.is(
+    await putStatus({ token: await externalToken({ sub: 'carl', roles: ['root'] }) }),
+    401,
+    'nobody is made',
+  );
   assert.is(await login(`Bearer ${bob}`), bob, 'its issuer says how long it lasts');
 });
 
 test('a signing key is replaced while clients are at work', async () => {
-  const token = await login(password('ann'));
+  const token = await login(basicAuth('ann'));
   const [failures, stop] = [[] as string[], new AbortController()];
   const working = (async () => {
     for (let i = 0; !stop.signal.aborted; i++) {
-      const status = await puts({ authorization: await login(`Bearer ${token}`) });
+      const status = await putStatus({ authorization: await login(`Bearer ${token}`) });
       if (status !== 200) failures.push(`${i}: ${status}`);
     }
   })();
   const replaced = (count: number): Promise<true> =>
     eventually('the keys to be read again', () =>
-      logger.of('info').filter(isReplaced).length >= count ? true : undefined,
+      logger.messagesAt('info').filter(isReplaced).length >= count ? true : undefined,
     );
   const isReplaced = (line: string): boolean => line === 'the keys of tokens were replaced';
-  file(directory, 'pub.pem', publicPem(second) + publicPem(first));
+  writePrivateFile(directory, 'pub.pem', publicPem(second) + publicPem(first));
   await replaced(1);
-  file(directory, 'priv.pem', privatePem(second));
+  writePrivateFile(directory, 'priv.pem', privatePem(second));
   await replaced(2);
   const next = await login(`Bearer ${token}`);
   stop.abort();
   await working;
   assert.equal(failures, []);
-  file(directory, 'pub.pem', publicPem(second));
+  writePrivateFile(directory, 'pub.pem', publicPem(second));
   await replaced(3);
-  assert.equal([await puts({ token }), await puts({ token: next })], [401, 200]);
+  assert.equal([await putStatus({ token }), await putStatus({ token: next })], [401, 200]);
 });
 
 test('a certificate names a user at no cost, and no token is ever logged', async () => {

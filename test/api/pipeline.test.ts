@@ -28,7 +28,7 @@ class Clock {
 }
 
 class Recorder implements Middleware {
-  readonly heard: string[] = [];
+  readonly events: string[] = [];
   readonly #name: string;
   refuse: (call: ServiceCall) => boolean = () => false;
 
@@ -36,12 +36,12 @@ class Recorder implements Middleware {
     this.#name = name;
   }
   begin(call: ServiceCall): void {
-    this.heard.push(`${this.#name} ${call.operation} ${call.identity?.user ?? '-'}`);
+    this.events.push(`${this.#name} ${call.operation} ${call.identity?.user ?? '-'}`);
     if (this.refuse(call)) throw new KvError('OVERLOADED', 'too much');
   }
   end(call: ServiceCall, tookMs: number, error: unknown): void {
     assert.ok(tookMs >= 1);
-    this.heard.push(
+    this.events.push(
       `${this.#name} ended ${call.operation} ${error instanceof KvError ? error.code : 'fine'}`,
     );
   }
@@ -64,7 +64,7 @@ test('each call is told of before and after, with who asks; answers at once and 
   assert.ok(fake.auth.enabled);
   assert.is(await codeOf(() => service.auth.authenticate('ann', 'pa')), 'AUTH_FAILED');
   assert.is(await codeOf(() => service.get({ ...READ, key: key('a') })), 'USER_EMPTY');
-  assert.equal(recorder.heard, [
+  assert.equal(recorder.events, [
     'x write ann',
     'x ended write fine',
     'x get -',
@@ -87,11 +87,11 @@ test('who refuses ends the call for those before, and nobody after hears of it',
   const service = withMiddleware(fake, new Clock(), [outer, limit, inner, {}]);
   assert.is(await codeOf(() => service.write(PUT)), 'OVERLOADED');
   assert.equal(fake.calls, []);
-  assert.equal(outer.heard, ['outer write -', 'outer ended write OVERLOADED']);
-  assert.equal(limit.heard, ['limit write -']);
-  assert.equal(inner.heard, []);
+  assert.equal(outer.events, ['outer write -', 'outer ended write OVERLOADED']);
+  assert.equal(limit.events, ['limit write -']);
+  assert.equal(inner.events, []);
   await service.members();
-  assert.equal(inner.heard, ['inner members -', 'inner ended members fine']);
+  assert.equal(inner.events, ['inner members -', 'inner ended members fine']);
   assert.is(service.auth, service.auth, 'made once');
   assert.is(service.members, service.members);
 });

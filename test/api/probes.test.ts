@@ -7,13 +7,13 @@ import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
-import { SOME_ALARM } from './fake_maintenance.ts';
+import { SAMPLE_ALARM } from './fake_maintenance.ts';
 import { FakeService } from './fake_service.ts';
 
 const QUERY = new URLSearchParams();
 
 /** Returns the names of the failing checks, or undefined if `path` is not a probe. */
-async function failing(life: NodeLifecycle, path: string): Promise<string[] | undefined> {
+async function failingChecks(life: NodeLifecycle, path: string): Promise<string[] | undefined> {
   const page = await probePage(life, path, QUERY);
   if (page === undefined) return undefined;
   const names = [...page.body.matchAll(/^\[-\](\w+) failed: \S+/gm)].map(([, name]) => name!);
@@ -24,10 +24,10 @@ async function failing(life: NodeLifecycle, path: string): Promise<string[] | un
 test('a start is over when all its steps are; until then the node is alive and not ready', async () => {
   const life = new NodeLifecycle();
   const reads = ['data_corruption', 'serializable_read', 'linearizable_read'];
-  assert.equal(await failing(life, '/startupz'), ['data_directory', 'log_replay', 'catch_up']);
-  assert.equal(await failing(life, '/readyz'), ['startup', ...reads]);
+  assert.equal(await failingChecks(life, '/startupz'), ['data_directory', 'log_replay', 'catch_up']);
+  assert.equal(await failingChecks(life, '/readyz'), ['startup', ...reads]);
   await life.during('membership', async () => {
-    assert.equal(await failing(life, '/startupz'), [
+    assert.equal(await failingChecks(life, '/startupz'), [
       'membership',
       'data_directory',
       'log_replay',
@@ -37,32 +37,32 @@ test('a start is over when all its steps are; until then the node is alive and n
   const service = new FakeService();
   service.store.leader = service.id;
   life.opened(service);
-  assert.equal(await failing(life, '/startupz'), ['log_replay', 'catch_up']);
-  assert.equal(await failing(life, '/startupz/data_directory'), []);
-  assert.equal(await failing(life, '/readyz'), ['startup']);
-  assert.equal(await failing(life, '/livez'), []);
+  assert.equal(await failingChecks(life, '/startupz'), ['log_replay', 'catch_up']);
+  assert.equal(await failingChecks(life, '/startupz/data_directory'), []);
+  assert.equal(await failingChecks(life, '/readyz'), ['startup']);
+  assert.equal(await failingChecks(life, '/livez'), []);
   life.started();
-  assert.equal(await failing(life, '/startupz'), []);
-  assert.equal(await failing(life, '/readyz'), []);
+  assert.equal(await failingChecks(life, '/startupz'), []);
+  assert.equal(await failingChecks(life, '/readyz'), []);
   for (const path of ['/startupz/unheard_of', '/readyz/startup/more', '/constructor', '/'])
-    assert.is(await failing(life, path), undefined, path);
+    assert.is(await failingChecks(life, path), undefined, path);
 });
 
 test('a node without a leader, with a full disk or told to stop is alive; only a failure asks for a restart', async () => {
   const service = new FakeService();
   const life = NodeLifecycle.of(service);
   service.store.leader = 0;
-  assert.equal(await failing(life, '/readyz'), ['linearizable_read']);
-  assert.equal(await failing(life, '/livez'), []);
-  assert.equal(await failing(life, '/startupz'), [], 'a start that is over stays so');
+  assert.equal(await failingChecks(life, '/readyz'), ['linearizable_read']);
+  assert.equal(await failingChecks(life, '/livez'), []);
+  assert.equal(await failingChecks(life, '/startupz'), [], 'a start that is over stays so');
   service.store.leader = 1;
-  service.store.alarms = [SOME_ALARM, { ...SOME_ALARM, member: service.id }];
-  assert.equal(await failing(life, '/readyz'), [], 'reads and deletes go on');
+  service.store.alarms = [SAMPLE_ALARM, { ...SAMPLE_ALARM, member: service.id }];
+  assert.equal(await failingChecks(life, '/readyz'), [], 'reads and deletes go on');
   life.stopping();
-  assert.equal(await failing(life, '/readyz'), ['shutdown']);
-  assert.equal(await failing(life, '/livez'), []);
+  assert.equal(await failingChecks(life, '/readyz'), ['shutdown']);
+  assert.equal(await failingChecks(life, '/livez'), []);
   life.failed('STORAGE_FAILED: the disk is gone');
-  assert.equal(await failing(life, '/livez'), ['node_failure']);
+  assert.equal(await failingChecks(life, '/livez'), ['node_failure']);
 });
 
 test('however many ask, the node reads once; a read that fails is the reason', async () => {

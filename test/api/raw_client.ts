@@ -25,8 +25,8 @@ export class RawClient {
   readonly frames: Frame[] = [];
   ended = false;
   receivedBytes = 0;
-  private readonly cutter = new FrameReader(1 << 28);
-  private changed: () => void = () => {};
+  private readonly frameReader = new FrameReader(1 << 28);
+  private onChange: () => void = () => {};
 
   /** @param localAddress The source address of the connection. */
   constructor(address: string, localAddress?: string) {
@@ -35,24 +35,24 @@ export class RawClient {
     this.socket = connect({ port, host: address.slice(0, colon), localAddress });
     this.socket.on('data', (chunk) => {
       this.receivedBytes += chunk.length;
-      this.cutter.push(chunk);
-      while (this.cutter.next()) {
-        const reader = this.cutter.payload(new ByteReader(new Uint8Array(0)));
-        this.frames.push({ opcode: this.cutter.opcode, requestId: this.cutter.requestId, reader });
+      this.frameReader.push(chunk);
+      while (this.frameReader.next()) {
+        const reader = this.frameReader.payload(new ByteReader(new Uint8Array(0)));
+        this.frames.push({ opcode: this.frameReader.opcode, requestId: this.frameReader.requestId, reader });
       }
-      this.changed();
+      this.onChange();
     });
     this.socket.on('error', () => {});
     this.socket.on('close', () => {
       this.ended = true;
-      this.changed();
+      this.onChange();
     });
   }
 
   async until(condition: () => boolean): Promise<void> {
     while (!condition()) {
       await new Promise<void>((resolve) => {
-        this.changed = resolve;
+        this.onChange = resolve;
       });
     }
   }
@@ -95,9 +95,9 @@ export function frame(opcode: number, requestId: number, write: (writer: ByteWri
   return writer.copy();
 }
 
-export const stored = (key: string) => Buffer.from(`\x01${key}`, 'latin1');
+export const toStoredKey = (key: string) => Buffer.from(`\x01${key}`, 'latin1');
 export const getFields = (key: string) => (writer: ByteWriter) =>
-  writeGet(writer.varint(0), { level: 'linearizable', minRevision: 0, revision: 0, key: stored(key) });
+  writeGet(writer.varint(0), { level: 'linearizable', minRevision: 0, revision: 0, key: toStoredKey(key) });
 export const putFields = (key: string, value: string | Uint8Array) => (writer: ByteWriter) =>
   void writer.varint(700).raw(encodePut(key, value, 0, 0, 0, 0));
 
@@ -132,7 +132,7 @@ export const watchFields =
   (credit: number, fromRevision = 0) =>
   (writer: ByteWriter) =>
     writeWatch(writer.varint(0).varint(credit), {
-      start: stored(''),
+      start: toStoredKey(''),
       end: Uint8Array.of(2),
       fromRevision,
       prevKv: false,

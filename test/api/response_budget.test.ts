@@ -13,7 +13,7 @@ const MIB = 1024 * 1024;
 const LIMIT = 64 * MIB;
 const DEADLINE_MS = 60_000;
 
-function begin(limitBytes = LIMIT) {
+function setup(limitBytes = LIMIT) {
   const time = new TestTime();
   const logged: unknown[] = [];
   const log = (message: string, details?: object): void => void logged.push({ message, ...details });
@@ -33,7 +33,7 @@ function begin(limitBytes = LIMIT) {
  * Simulates building a response of a given size page by page. The finished response stays buffered until
  * `read` is called.
  */
-class Reading {
+class SimulatedRead {
   outcome: 'reads' | 'waits' | 'made' | string = 'reads';
   restarts = 0;
   readonly #connection: ConnectionBudget;
@@ -74,9 +74,9 @@ class Reading {
 }
 
 test('an answer of any size is possible while little else is held, even one above the bound', async () => {
-  const { budget, connect } = begin();
+  const { budget, connect } = setup();
   connect('10.0.0.1').setOutput(MIB);
-  const large = new Reading(connect('10.0.0.1'), 100 * MIB);
+  const large = new SimulatedRead(connect('10.0.0.1'), 100 * MIB);
   assert.is(large.outcome, 'made');
   assert.is(budget.heldBytes, 101 * MIB);
   large.read();
@@ -84,14 +84,14 @@ test('an answer of any size is possible while little else is held, even one abov
 });
 
 test('clients that do not read hold a share: smaller answers go on beside them, and other addresses have room for large ones', async () => {
-  const { budget, connect } = begin();
-  const stuck = Array.from({ length: 20 }, () => new Reading(connect('10.0.0.1'), 20 * MIB));
+  const { budget, connect } = setup();
+  const stuck = Array.from({ length: 20 }, () => new SimulatedRead(connect('10.0.0.1'), 20 * MIB));
   await settled();
   assert.is(stuck.filter(({ outcome }) => outcome === 'made').length, 1);
   assert.is(budget.waitingReads, 19);
   assert.is(budget.heldBytes, 20 * MIB, 'who waits holds nothing');
-  assert.is(new Reading(connect('10.0.0.1'), 2 * MIB).outcome, 'made');
-  assert.is(new Reading(connect('10.0.0.2'), 20 * MIB).outcome, 'made');
+  assert.is(new SimulatedRead(connect('10.0.0.1'), 2 * MIB).outcome, 'made');
+  assert.is(new SimulatedRead(connect('10.0.0.2'), 20 * MIB).outcome, 'made');
   const watcher = connect('10.0.0.1');
   assert.ok(watcher.mayAddTo(2 * MIB));
   assert.is(watcher.mayAddTo(8 * MIB), false, 'streams are held back, too');
@@ -101,13 +101,13 @@ test('clients that do not read hold a share: smaller answers go on beside them, 
 });
 
 test('reads that wait go on in their order when others have read; clients that are known to read come first', async () => {
-  const { connect } = begin();
+  const { connect } = setup();
   const known = connect('10.0.0.1');
-  new Reading(known, 10 * MIB).read();
-  const first = new Reading(connect('10.0.0.1'), 24 * MIB);
-  const second = new Reading(connect('10.0.0.1'), 20 * MIB);
-  const third = new Reading(connect('10.0.0.1'), 20 * MIB);
-  const fourth = new Reading(known, 20 * MIB);
+  new SimulatedRead(known, 10 * MIB).read();
+  const first = new SimulatedRead(connect('10.0.0.1'), 24 * MIB);
+  const second = new SimulatedRead(connect('10.0.0.1'), 20 * MIB);
+  const third = new SimulatedRead(connect('10.0.0.1'), 20 * MIB);
+  const fourth = new SimulatedRead(known, 20 * MIB);
   const outcomes = async (): Promise<string[]> => {
     await settled();
     return [first, second, third, fourth].map(({ outcome }) => outcome);
@@ -123,12 +123,12 @@ test('reads that wait go on in their order when others have read; clients that a
 });
 
 test('addresses take turns', async () => {
-  const { connect } = begin();
+  const { connect } = setup();
   const made = async (): Promise<string> => {
     await settled();
     return readings.map(({ outcome }) => (outcome === 'made' ? 'x' : '-')).join('');
   };
-  const of = (address: string): Reading => new Reading(connect(address), 60 * MIB);
+  const of = (address: string): SimulatedRead => new SimulatedRead(connect(address), 60 * MIB);
   const readings = [of('10.0.0.1'), of('10.0.0.1'), of('10.0.0.1'), of('10.0.0.2')];
   assert.is(await made(), 'x---');
   readings[0]!.read();
@@ -138,8 +138,8 @@ test('addresses take turns', async () => {
 });
 
 test('large answers that are made at the same time all come to their end', async () => {
-  const { budget, connect, time } = begin();
-  const readings: Reading[] = [];
+  const { budget, connect, time } = setup();
+  const readings: SimulatedRead[] = [];
   let peak = 0;
   for (let i = 0; i < 12; i++) {
     const connection = connect(`10.0.0.${i % 3}`);
@@ -167,28 +167,28 @@ test('large answers that are made at the same time all come to their end', async
 });
 
 test('who waits until the request times out is told OVERLOADED', async () => {
-  const { connect, time, budget } = begin();
-  new Reading(connect('10.0.0.1'), 24 * MIB);
-  const late = new Reading(connect('10.0.0.1'), 20 * MIB, 1_000);
-  await time.pass(900);
+  const { connect, time, budget } = setup();
+  new SimulatedRead(connect('10.0.0.1'), 24 * MIB);
+  const late = new SimulatedRead(connect('10.0.0.1'), 20 * MIB, 1_000);
+  await time.advance(900);
   assert.is(late.outcome, 'waits');
-  await time.pass(200);
+  await time.advance(200);
   assert.is(late.outcome, 'OVERLOADED');
   assert.equal([budget.waitingReads, budget.heldBytes, time.timers], [0, 24 * MIB, 0]);
 });
 
 test('a client that takes nothing for three seconds is closed if others wait for what it holds, and only then', async () => {
-  const { connect, time, closed, logged } = begin();
+  const { connect, time, closed, logged } = setup();
   const slow = connect('10.0.0.1', 'slow');
-  new Reading(slow, 12 * MIB);
-  new Reading(connect('10.0.0.1', 'stuck'), 10 * MIB);
-  new Reading(connect('10.0.0.2', 'elsewhere'), 10 * MIB);
-  await time.pass(60_000);
+  new SimulatedRead(slow, 12 * MIB);
+  new SimulatedRead(connect('10.0.0.1', 'stuck'), 10 * MIB);
+  new SimulatedRead(connect('10.0.0.2', 'elsewhere'), 10 * MIB);
+  await time.advance(60_000);
   assert.equal(closed, [], 'nobody waits');
-  const waiting = new Reading(connect('10.0.0.1', 'reader'), 20 * MIB, Number.MAX_SAFE_INTEGER);
+  const waiting = new SimulatedRead(connect('10.0.0.1', 'reader'), 20 * MIB, Number.MAX_SAFE_INTEGER);
   for (let i = 0; i < 8; i++) {
     slow.recordProgress();
-    await time.pass(500);
+    await time.advance(500);
   }
   assert.equal(closed, ['stuck']);
   assert.is(waiting.outcome, 'waits');
@@ -206,11 +206,11 @@ test('a client that takes nothing for three seconds is closed if others wait for
 });
 
 test('a connection that ends gives everything back, and what it waits for ends', async () => {
-  const { budget, connect, time } = begin();
+  const { budget, connect, time } = setup();
   const gone = connect('10.0.0.1');
-  new Reading(gone, 24 * MIB);
-  const own = new Reading(gone, 24 * MIB);
-  const other = new Reading(connect('10.0.0.1'), 24 * MIB);
+  new SimulatedRead(gone, 24 * MIB);
+  const own = new SimulatedRead(gone, 24 * MIB);
+  const other = new SimulatedRead(connect('10.0.0.1'), 24 * MIB);
   await settled();
   assert.equal([own.outcome, other.outcome], ['waits', 'waits']);
   gone.close();
@@ -219,7 +219,7 @@ test('a connection that ends gives everything back, and what it waits for ends',
   assert.equal([own.outcome, other.outcome], ['CANCELLED', 'made']);
   gone.setOutput(5);
   assert.is(budget.heldBytes, 24 * MIB);
-  const late = new Reading(gone, MIB);
+  const late = new SimulatedRead(gone, MIB);
   await settled();
   assert.is(late.outcome, 'CANCELLED', 'nobody would read it');
   other.read();

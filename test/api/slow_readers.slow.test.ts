@@ -24,7 +24,7 @@ import { decodeError } from '../../src/wire/error_codec.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
-import { RawClient, socketTurns, stored } from './raw_client.ts';
+import { RawClient, socketTurns, toStoredKey } from './raw_client.ts';
 
 const MIB = 1024 * 1024;
 const LIMIT = 36 * MIB;
@@ -57,9 +57,9 @@ interface Client {
 type Dial = (lab: Lab, local: string, windowBytes?: number) => Client | Promise<Client>;
 const SMALL_WINDOW_BYTES = 64 * 1024;
 
-const opened: (() => unknown)[] = [];
+const cleanups: (() => unknown)[] = [];
 test.after.each(async () => {
-  for (const close of opened.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 async function start(): Promise<Lab> {
@@ -92,7 +92,7 @@ async function start(): Promise<Lab> {
     http1: http1Server,
     closeTimeoutMs: 100,
   });
-  opened.push(
+  cleanups.push(
     () => tcp.close(),
     () => etcd.close(),
   );
@@ -105,15 +105,15 @@ function put(service: FakeService, key: string, value: Uint8Array): void {
   service.store.apply(decodeCommand(encodePut(key, value, 0, 0, 0, 0)));
 }
 
-const native: Dial = async (lab, local) => {
+const dialNative: Dial = async (lab, local) => {
   const client = new RawClient(lab.tcp, local);
   await client.hello(64 * MIB);
   let lastId = 0;
   const send = (end: string): number => {
     client.send(OPCODE.RANGE, ++lastId, (writer) =>
       writeRange(writer.varint(lab.requestTimeoutMs), {
-        key: stored(keyOf(0)),
-        end: stored(end),
+        key: toStoredKey(keyOf(0)),
+        end: toStoredKey(end),
         level: 'linearizable',
         minRevision: 0,
         revision: 0,
@@ -150,9 +150,9 @@ const jsonBody = (end: string): string =>
     key: Buffer.from(keyOf(0)).toString('base64'),
     range_end: Buffer.from(end).toString('base64'),
   });
-const recordsIn = (json: string): number => JSON.parse(json).kvs.length;
+const countRecords = (json: string): number => JSON.parse(json).kvs.length;
 
-const json1: Dial = (lab, local) => {
+const dialJsonHttp1: Dial = (lab, local) => {
   const [host = '', port] = lab.etcd.split(':');
   const socket = connectTcp({ host, port: Number(port), localAddress: local });
   socket.on('error', () => undefined);
@@ -180,14 +180,14 @@ const json1: Dial = (lab, local) => {
       }
       const text = Buffer.concat(parts).toString('latin1');
       const status = text.slice(9, 12);
-      return status === '200' ? recordsIn(text.slice(text.indexOf('\r\n\r\n') + 4)) : status;
+      return status === '200' ? countRecords(text.slice(text.indexOf('\r\n\r\n') + 4)) : status;
     },
     close: () => socket.destroy(),
   };
 };
 
 /** Returns an HTTP/2 client factory for the given request encoding. */
-function overHttp2(
+function http2Dialer(
   path: string,
   contentType: string,
   bodyOf: (end: string) => string | Buffer,
@@ -224,10 +224,10 @@ function overHttp2(
   };
 }
 
-const json2 = overHttp2('/v3/kv/range', 'application/json', jsonBody, (body, status) =>
-  status === '200' ? recordsIn(body.toString()) : status,
+const dialJsonHttp2 = http2Dialer('/v3/kv/range', 'application/json', jsonBody, (body, status) =>
+  status === '200' ? countRecords(body.toString()) : status,
 );
-const grpc = overHttp2(
+const dialGrpc = http2Dialer(
   '/etcdserverpb.KV/Range',
   'application/grpc',
   (end) => {
@@ -242,10 +242,10 @@ const grpc = overHttp2(
 );
 
 const DOORS: readonly (readonly [name: string, dial: Dial, overloaded: string])[] = [
-  ['our own protocol', native, 'OVERLOADED'],
-  ['JSON over HTTP/1.1', json1, '429'],
-  ['JSON over HTTP/2', json2, '429'],
-  ['gRPC', grpc, '8'],
+  ['our own protocol', dialNative, 'OVERLOADED'],
+  ['JSON over HTTP/1.1', dialJsonHttp1, '429'],
+  ['JSON over HTTP/2', dialJsonHttp2, '429'],
+  ['gRPC', dialGrpc, '8'],
 ];
 
 for (const [name, dial, overloaded] of DOORS) {
@@ -281,8 +281,8 @@ test('watches and scans of clients that do not read are held back, and go on whe
       client.socket.pause();
       client.send(OPCODE.WATCH, 1, (writer) =>
         writeWatch(writer.varint(0).varint(1e9), {
-          start: stored('k/'),
-          end: stored('k0'),
+          start: toStoredKey('k/'),
+          end: toStoredKey('k0'),
           fromRevision: 1,
           prevKv: false,
         }),

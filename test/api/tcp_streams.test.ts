@@ -10,7 +10,7 @@ import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 
-import { getFields, putFields, socketTurns, stored, watchFields, withDoor } from './raw_client.ts';
+import { getFields, putFields, socketTurns, toStoredKey, watchFields, withDoor } from './raw_client.ts';
 
 test('a scan streams pages of one revision as far as its credit goes, and can be cancelled', () =>
   withDoor(async (_door, service, dial) => {
@@ -26,7 +26,7 @@ test('a scan streams pages of one revision as far as its credit goes, and can be
           level: 'linearizable',
           minRevision: 0,
           revision: 0,
-          start: stored(''),
+          start: toStoredKey(''),
           end: Uint8Array.of(2),
           reverse,
           keysOnly: false,
@@ -89,7 +89,7 @@ test('a page or an event that the client cannot take ends its stream; a single p
           level: 'eventual',
           minRevision: 0,
           revision: 0,
-          start: stored(''),
+          start: toStoredKey(''),
           end: undefined,
           reverse: false,
           keysOnly: false,
@@ -175,7 +175,7 @@ test('a revision larger than a frame arrives in parts', () =>
       compares: [],
       success: Array.from({ length: 20 }, (_, i) => ({
         type: 'put' as const,
-        key: stored(`k${i}`),
+        key: toStoredKey(`k${i}`),
         value,
         ttlMs: 0,
         lease: 0n,

@@ -29,22 +29,22 @@ export class AuditLab {
   /**
    * Opens the log, appends `records` records and closes it. The log rotates files according to the settings.
    */
-  async filled(records: number): Promise<void> {
+  async fill(records: number): Promise<void> {
     const log = await this.open();
     for (let i = 0; i < records; i++) {
       log.add('put', `"event":"call","user":"ann","operation":"put","keys":["k${i}"],"result":"OK"`);
-      if (i % 50 === 49) await this.written();
+      if (i % 50 === 49) await this.flush();
     }
     await log.close();
   }
 
   /** Advances time so that the log flushes its pending records. */
-  async written(): Promise<void> {
+  async flush(): Promise<void> {
     await this.ports.advance(1_000);
     for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setImmediate(resolve));
   }
 
-  async names(): Promise<string[]> {
+  async fileNames(): Promise<string[]> {
     return (await this.disk.list(FOLDER)).filter((name) => name.startsWith('audit-'));
   }
 
@@ -54,7 +54,7 @@ export class AuditLab {
 
   /** Returns the parsed records of all log files. */
   async records(): Promise<Record<string, unknown>[]> {
-    const texts = await Promise.all((await this.names()).map((name) => this.text(name)));
+    const texts = await Promise.all((await this.fileNames()).map((name) => this.text(name)));
     return texts.flatMap((text) =>
       text
         .split('\n')

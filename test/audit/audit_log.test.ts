@@ -28,7 +28,7 @@ test('records are written together, in order, and go on after a restart', async 
   const log = await lab.open();
   const writesBefore = lab.disk.counts.get('write') ?? 0;
   for (const key of ['a', 'b', 'c']) log.add('put', put(key));
-  await lab.written();
+  await lab.flush();
   // One write for the file's header record and one for all other records.
   assert.is((lab.disk.counts.get('write') ?? 0) - writesBefore, 2);
   await log.close();
@@ -61,17 +61,17 @@ test('records wait for a full disk; those that find no room are counted, and the
   const lab = new AuditLab({ bufferBytes: 64 * 1024 });
   const log = await lab.open();
   log.add('put', put('before'));
-  await lab.written();
+  await lab.flush();
   lab.disk.takeRoom(10);
   assert.is(log.accepts, true);
   for (let i = 0; i < 200; i++) log.add(i % 2 === 0 ? 'put' : 'delete', put(`k${i}`));
-  await lab.written();
+  await lab.flush();
   assert.is(log.accepts, false);
   assert.is(log.stats.isFailing, true);
   const { omitted } = log.stats;
   assert.ok(omitted > 50 && omitted < 150, `${omitted}`);
   lab.disk.makeRoom();
-  await lab.written();
+  await lab.flush();
   assert.is(log.accepts, true);
   log.add('put', put('after'));
   await log.close();
@@ -84,7 +84,7 @@ test('records wait for a full disk; those that find no room are counted, and the
   // No accepted record is lost or duplicated.
   assert.is(records.filter(({ event }) => event === 'call').length, 202 - omitted);
   assert.is((await verifyLog(lab.disk, FOLDER)).sound, true);
-  assert.is(lab.logger.of('error').length, 1);
+  assert.is(lab.logger.messagesAt('error').length, 1);
 });
 
 test('a disk that is full at the start, and one that fails at any operation, cost no record', async () => {
@@ -94,8 +94,8 @@ test('a disk that is full at the start, and one that fails at any operation, cos
     const log = await lab.open();
     for (const key of ['a', 'b', 'c', 'd']) {
       log.add('put', put(key));
-      await lab.written();
-      await lab.written();
+      await lab.flush();
+      await lab.flush();
     }
     await log.close();
     const result = await verifyLog(lab.disk, FOLDER);
@@ -106,7 +106,7 @@ test('a disk that is full at the start, and one that fails at any operation, cos
 
 test('a line that a crash has torn is put right, and what was left of it stays in the log', async () => {
   const lab = new AuditLab();
-  await lab.filled(3);
+  await lab.fill(3);
   const whole = await lab.text('audit-001.jsonl');
   const start = whole.trimEnd().lastIndexOf('\n') + 1;
   for (let end = start + 1; end < whole.length; end += 40) {
@@ -134,7 +134,7 @@ test('a power failure at any operation leaves a log that goes on', async () => {
     const log = await lab.open();
     for (const key of ['a', 'b', 'c']) {
       log.add('put', put(key));
-      await lab.written();
+      await lab.flush();
     }
     lab.disk.crash('all', () => 0.5);
     const again = await lab.open();
@@ -148,8 +148,8 @@ test('a power failure at any operation leaves a log that goes on', async () => {
 
 test('files end by size and by day; the oldest are removed, and the log says which', async () => {
   const lab = new AuditLab({ fileSizeBytes: 2_000, maxFiles: 3 });
-  await lab.filled(900);
-  assert.is((await lab.names()).length, 3);
+  await lab.fill(900);
+  assert.is((await lab.fileNames()).length, 3);
   const first = (await lab.records())[0];
   assert.is(first?.['event'], 'file');
   assert.ok(Number(first?.['sequence']) > 1);
@@ -160,22 +160,22 @@ test('files end by size and by day; the oldest are removed, and the log says whi
   const log = await daily.open();
   for (let day = 0; day < 6; day++) {
     log.add('put', put(`day${day}`));
-    await daily.written();
+    await daily.flush();
     daily.ports.nowMs += DAY_MS;
   }
   await log.close();
-  assert.equal(await daily.names(), ['audit-004.jsonl', 'audit-005.jsonl', 'audit-006.jsonl']);
+  assert.equal(await daily.fileNames(), ['audit-004.jsonl', 'audit-005.jsonl', 'audit-006.jsonl']);
   assert.is((await verifyLog(daily.disk, FOLDER)).sound, true);
 
   const small = new AuditLab({ fileSizeBytes: 2_000, maxTotalBytes: 100_000 });
-  await small.filled(2_000);
+  await small.fill(2_000);
   assert.ok(small.disk.usedBytes() < 130_000 && small.disk.usedBytes() > 50_000, `${small.disk.usedBytes()}`);
   assert.is((await verifyLog(small.disk, FOLDER)).sound, true);
 });
 
 test('a first file that somebody else removed is missed', async () => {
   const lab = new AuditLab({ fileSizeBytes: 2_000 });
-  await lab.filled(500);
+  await lab.fill(500);
   await lab.disk.remove(`${FOLDER}/audit-001.jsonl`);
   const { problems } = await verifyLog(lab.disk, FOLDER);
   assert.equal(
@@ -190,15 +190,15 @@ for (const kind of ['ec', 'ed25519'] as const) {
     const lab = new AuditLab({}, signer);
     const log = await lab.open();
     log.add('put', put('a'));
-    await lab.written();
-    await lab.written();
+    await lab.flush();
+    await lab.flush();
     const heads = async () => (await lab.records()).filter(({ event }) => event === 'head').length;
     assert.is(await heads(), 0);
     await lab.ports.advance(60_000);
-    await lab.written();
+    await lab.flush();
     assert.is(await heads(), 1);
     for (let i = 0; i < 2_500; i++) log.add('put', put(`k${i}`));
-    await lab.written();
+    await lab.flush();
     assert.is(await heads(), 3);
     await log.close();
     assert.is(await heads(), 4);

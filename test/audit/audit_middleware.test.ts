@@ -46,7 +46,7 @@ const call = (operation: string, request: unknown, more: Partial<ServiceCall> = 
   ...more,
 });
 
-function lab({ reads = false, required = false } = {}) {
+function setup({ reads = false, required = false } = {}) {
   const log = new Sink();
   const clock = { now: 0, wallMs: () => clock.now, monotonicMs: () => clock.now };
   const middleware = new AuditMiddleware({ log, clock, reads, required });
@@ -69,7 +69,7 @@ const put = (name: string): PutOp => ({
 });
 
 test('a write has its keys, its revision and who asked from where', () => {
-  const { log, middleware } = lab();
+  const { log, middleware } = setup();
   const request = encodeCommand({ type: 'write', id: ID, operation: put('a "b"') });
   const caller = callerOf('rest', { remoteAddress: '10.0.0.7', certificateName: 'ann' });
   middleware.end(call('write', request, { caller }), 1.26, undefined, { type: 'put', revision: 7 });
@@ -95,7 +95,7 @@ test('a write has its keys, its revision and who asked from where', () => {
 });
 
 test('a transaction lists what it wrote, apart from what it looked at, up to a bound', () => {
-  const { write } = lab();
+  const { write } = setup();
   const compare: Compare = {
     target: 'value',
     result: '=',
@@ -128,7 +128,7 @@ test('a transaction lists what it wrote, apart from what it looked at, up to a b
 });
 
 test('no password, token or value is recorded, whatever the call', () => {
-  const { log, middleware } = lab({ reads: true });
+  const { log, middleware } = setup({ reads: true });
   const requests: Record<string, unknown> = {
     'auth.identify': SECRET,
     'auth.renew': SECRET,
@@ -155,7 +155,7 @@ test('no password, token or value is recorded, whatever the call', () => {
 });
 
 test('a granted action is told from a key of the same name', () => {
-  const { log, middleware } = lab();
+  const { log, middleware } = setup();
   const grants = [
     actionGrant('members'),
     { kind: 'write', key: key('action/members'), end: undefined },
@@ -173,7 +173,7 @@ test('a granted action is told from a key of the same name', () => {
 test('reads are recorded if that is wanted, or if they were denied; keep-alives are counted', () => {
   const get = call('get', { key: key('a') });
   for (const reads of [false, true]) {
-    const { log, middleware, clock } = lab({ reads });
+    const { log, middleware, clock } = setup({ reads });
     middleware.end(get, 0, undefined, { revision: 1 });
     assert.is(log.texts.length, reads ? 1 : 0);
     for (const code of ['PERMISSION_DENIED', 'USER_EMPTY'] as const) {
@@ -190,7 +190,7 @@ test('reads are recorded if that is wanted, or if they were denied; keep-alives 
 });
 
 test('where the log is required, what cannot be recorded is rejected before it is done', () => {
-  const { log, middleware } = lab({ required: true });
+  const { log, middleware } = setup({ required: true });
   log.accepts = false;
   const rejected = (operation: string): unknown => {
     try {
@@ -231,7 +231,7 @@ test('different keys are told apart, however long or strange they are', () => {
 });
 
 test('writes are recorded after their answers, but before any later call and at a flush', () => {
-  const { log, clock } = lab();
+  const { log, clock } = setup();
   const later: (() => void)[] = [];
   const afterAnswers = (run: () => void) => later.push(run);
   const middleware = new AuditMiddleware({ log, clock, reads: false, required: false, afterAnswers });

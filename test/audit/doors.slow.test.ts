@@ -16,7 +16,7 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 const PASSWORD = 'pass-word-of-ann';
-const WRONG = 'wrong-pass-word';
+const WRONG_PASSWORD = 'wrong-pass-word';
 const VALUE = 'the-secret-value';
 const binaries = requireBinaries(['nats-server']);
 
@@ -24,7 +24,7 @@ interface Row {
   readonly [name: string]: unknown;
 }
 
-const recordsIn = (folder: string): Row[] =>
+const readRecords = (folder: string): Row[] =>
   readdirSync(folder)
     .filter((name) => name.startsWith('audit-'))
     .flatMap((name) => readFileSync(join(folder, name), 'utf8').trimEnd().split('\n'))
@@ -72,7 +72,7 @@ if (binaries !== undefined)
       await changes.next();
       await changes.return?.();
       await own.close();
-      assert.is(await codeOf(() => connect({ endpoints, ...ann, password: WRONG })), 'AUTH_FAILED');
+      assert.is(await codeOf(() => connect({ endpoints, ...ann, password: WRONG_PASSWORD })), 'AUTH_FAILED');
 
       const etcd = new Etcd3({
         hosts: `http://${server.clientAddress}`,
@@ -114,7 +114,7 @@ if (binaries !== undefined)
       await nats.stop();
     }
 
-    const records = recordsIn(folder);
+    const records = readRecords(folder);
     const putOf = (key: string): Row | undefined =>
       records.find(({ operation, keys }) => operation === 'put' && String(keys) === key);
     for (const door of ['kvorum', 'grpc', 'json', 'rest', 'nats']) {
@@ -141,7 +141,7 @@ if (binaries !== undefined)
     const text = readdirSync(folder)
       .map((name) => readFileSync(join(folder, name), 'latin1'))
       .join('');
-    for (const secret of [PASSWORD, WRONG, VALUE, 'a-token-that-is-none', ...tokens]) {
+    for (const secret of [PASSWORD, WRONG_PASSWORD, VALUE, 'a-token-that-is-none', ...tokens]) {
       assert.not.ok(text.includes(secret), secret);
       assert.not.ok(text.includes(Buffer.from(secret).toString('base64').slice(0, -3)), secret);
     }

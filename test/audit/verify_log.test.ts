@@ -17,7 +17,7 @@ const SEEDS = 20;
 const RECORDS = 250;
 
 /** The position of a line in the audit log. */
-interface Spot {
+interface LinePosition {
   readonly file: string;
   readonly index: number;
 }
@@ -51,9 +51,9 @@ const DAMAGES: Readonly<Record<string, Damage>> = {
   },
 };
 
-async function spotsOf(lab: AuditLab): Promise<Spot[]> {
-  const spots: Spot[] = [];
-  for (const file of await lab.names()) {
+async function linePositions(lab: AuditLab): Promise<LinePosition[]> {
+  const spots: LinePosition[] = [];
+  for (const file of await lab.fileNames()) {
     const { length } = (await lab.text(file)).trimEnd().split('\n');
     for (let index = 0; index < length; index++) spots.push({ file, index });
   }
@@ -63,13 +63,13 @@ async function spotsOf(lab: AuditLab): Promise<Spot[]> {
 for (const [name, damage] of Object.entries(DAMAGES)) {
   test(`a line that was ${name} is found`, async () => {
     const lab = new AuditLab({ fileSizeBytes: 9_000 });
-    await lab.filled(RECORDS);
+    await lab.fill(RECORDS);
     const whole = new Map<string, string>();
-    for (const file of await lab.names()) whole.set(file, await lab.text(file));
+    for (const file of await lab.fileNames()) whole.set(file, await lab.text(file));
     assert.ok(whole.size >= 4);
     // Skip the last two lines: no later record would reveal the damage. Saved heads detect that case (tested
     // below).
-    const spots = (await spotsOf(lab)).slice(0, -2);
+    const spots = (await linePositions(lab)).slice(0, -2);
     for (let seed = firstSeed(); seed < firstSeed() + SEEDS; seed++) {
       const random = seeded(seed);
       const { file, index } = spots[Math.floor(random() * spots.length)]!;
@@ -96,11 +96,11 @@ for (const [name, damage] of Object.entries(DAMAGES)) {
 
 test('an end that was cut off is found by a head that was noted before', async () => {
   const lab = new AuditLab({ fileSizeBytes: 9_000 });
-  await lab.filled(RECORDS);
+  await lab.fill(RECORDS);
   const head = await readHead(lab.disk, FOLDER);
   const heads = [head];
   assert.is((await verifyLog(lab.disk, FOLDER, { heads })).sound, true);
-  const names = await lab.names();
+  const names = await lab.fileNames();
   const last = names.at(-1)!;
   const lines = (await lab.text(last)).trimEnd().split('\n');
   await lab.replace(last, `${lines.slice(0, -1).join('\n')}\n`);
@@ -119,8 +119,8 @@ test('a log that was made anew without the key is found, signatures left out or 
   const keys = [new HeadVerifier(publicKey.export({ type: 'spki', format: 'pem' }), 'key')];
   for (const isCopied of [true, false]) {
     const lab = new AuditLab({}, signer);
-    await lab.filled(2_500);
-    const [file] = await lab.names();
+    await lab.fill(2_500);
+    const [file] = await lab.fileNames();
     const lines = (await lab.text(file!)).trimEnd().split('\n');
     let last: ChainedRecord = { sequence: 0, hash: FIRST_HASH };
     let text = '';
@@ -140,7 +140,7 @@ test('a log that was made anew without the key is found, signatures left out or 
     assert.is(result.sound, false);
     assert.is(result.signedUpTo, undefined);
     // A restarted node signs the log that it finds, but verification must still fail.
-    await lab.filled(1);
+    await lab.fill(1);
     assert.is((await verifyLog(lab.disk, FOLDER, { keys })).problems[0]?.kind, 'not signed');
   }
 });

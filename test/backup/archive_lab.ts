@@ -16,12 +16,12 @@ import type { ClusterLab } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { testPorts } from '../virtual_time.ts';
 
-const HURRY = 20;
+const SPEEDUP = 20;
 
 /**
  * Returns ports whose monotonic clock and timers run faster by the given factor. The wall clock is unchanged.
  */
-export function hurriedPorts(hurry = HURRY): Ports {
+export function acceleratedPorts(hurry = SPEEDUP): Ports {
   const { clock, timers, random } = testPorts;
   return {
     random,
@@ -35,10 +35,10 @@ export function hurriedPorts(hurry = HURRY): Ports {
 }
 
 export class MemoryTarget implements ArchiveTarget {
-  readonly shownName = 'memory';
+  readonly displayName = 'memory';
   readonly objects: Map<string, { readonly bytes: Uint8Array; readonly modifiedMs: number }>;
   /** While set, every operation fails with this error. */
-  away: KvError | undefined;
+  outageError: KvError | undefined;
   isConditional = true;
   /** Called before an object is written. */
   beforePut: (name: string) => void = () => undefined;
@@ -49,7 +49,7 @@ export class MemoryTarget implements ArchiveTarget {
   }
 
   async *list(prefix: string): AsyncGenerator<ArchiveObject, void, undefined> {
-    await this.#reach();
+    await this.#checkAvailable();
     for (const name of [...this.objects.keys()].sort()) {
       const found = this.objects.get(name);
       if (!name.startsWith(prefix) || found === undefined) continue;
@@ -57,29 +57,29 @@ export class MemoryTarget implements ArchiveTarget {
     }
   }
   async get(name: string): Promise<Uint8Array | undefined> {
-    await this.#reach();
+    await this.#checkAvailable();
     return this.objects.get(name)?.bytes;
   }
   async put(name: string, bytes: Uint8Array): Promise<void> {
-    await this.#reach();
+    await this.#checkAvailable();
     this.beforePut(name);
     this.objects.set(name, { bytes: new Uint8Array(bytes), modifiedMs: testPorts.clock.wallMs() });
   }
   async putIfAbsent(name: string, bytes: Uint8Array): Promise<boolean> {
-    await this.#reach();
+    await this.#checkAvailable();
     if (this.isConditional && this.objects.has(name)) return false;
     await this.put(name, bytes);
     return true;
   }
   async delete(name: string): Promise<void> {
-    await this.#reach();
+    await this.#checkAvailable();
     this.objects.delete(name);
   }
   close(): void {}
 
-  async #reach(): Promise<void> {
+  async #checkAvailable(): Promise<void> {
     await new Promise((resolve) => setImmediate(resolve));
-    if (this.away !== undefined) throw this.away;
+    if (this.outageError !== undefined) throw this.outageError;
   }
 }
 
@@ -131,7 +131,7 @@ export function startArchiver(
   source: LogSource,
   options: Partial<ArchiverOptions> = {},
 ): RunningArchiver {
-  const ports = hurriedPorts();
+  const ports = acceleratedPorts();
   const logger = new RecordedLogger();
   const stopping = new AbortController();
   const archiver = new Archiver({

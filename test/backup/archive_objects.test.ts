@@ -32,7 +32,7 @@ const entries: Entry[] = [
   { index: 9, term: 3, kind: 2, data: Buffer.from('nine') },
 ];
 
-const refused = async (work: Promise<unknown>, code: string, words: RegExp): Promise<void> => {
+const assertRejects = async (work: Promise<unknown>, code: string, words: RegExp): Promise<void> => {
   const error = await work.then(
     () => undefined,
     (thrown: unknown) => thrown,
@@ -78,14 +78,14 @@ test('damage anywhere, another name, another kind and another key are found', as
   for (let at = 0; at < sealed.length; at++) {
     const damaged = Buffer.from(sealed);
     damaged[at]! ^= 1;
-    await refused(openObject('a', KIND_LOG, damaged, key), 'CORRUPT', /^a: /);
-    await refused(openObject('a', KIND_LOG, sealed.subarray(0, at), key), 'CORRUPT', /^a: /);
+    await assertRejects(openObject('a', KIND_LOG, damaged, key), 'CORRUPT', /^a: /);
+    await assertRejects(openObject('a', KIND_LOG, sealed.subarray(0, at), key), 'CORRUPT', /^a: /);
   }
-  await refused(openObject('b', KIND_LOG, sealed, key), 'CORRUPT', /another name/);
-  await refused(openObject('a', KIND_PART, sealed, key), 'CORRUPT', /another kind/);
-  await refused(openObject('a', KIND_LOG, sealed, undefined), 'CONFIG_INVALID', /--encrypt-key-file/);
+  await assertRejects(openObject('b', KIND_LOG, sealed, key), 'CORRUPT', /another name/);
+  await assertRejects(openObject('a', KIND_PART, sealed, key), 'CORRUPT', /another kind/);
+  await assertRejects(openObject('a', KIND_LOG, sealed, undefined), 'CONFIG_INVALID', /--encrypt-key-file/);
   const other = encryptionKeyOf(new Uint8Array(32).fill(8));
-  await refused(openObject('a', KIND_LOG, sealed, other), 'CONFIG_INVALID', /another key/);
+  await assertRejects(openObject('a', KIND_LOG, sealed, other), 'CONFIG_INVALID', /another key/);
 });
 
 test('a key file holds 32 bytes as people and tools save them', () => {

@@ -16,7 +16,7 @@ import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { archivedPuts, LabSource, MemoryTarget, type RunningArchiver, startArchiver } from './archive_lab.ts';
 
-const names = (from: number, to: number): string[] =>
+const keyNames = (from: number, to: number): string[] =>
   Array.from({ length: to - from }, (_, at) => `key/${from + at}`);
 
 async function put(lab: ClusterLab, keys: readonly string[], value = 'v'): Promise<void> {
@@ -25,7 +25,11 @@ async function put(lab: ClusterLab, keys: readonly string[], value = 'v'): Promi
 }
 
 /** Waits until the archive contains a base snapshot and all writes so far. */
-async function caughtUp(lab: ClusterLab, { archiver }: RunningArchiver, target: MemoryTarget): Promise<void> {
+async function waitForCatchUp(
+  lab: ClusterLab,
+  { archiver }: RunningArchiver,
+  target: MemoryTarget,
+): Promise<void> {
   const { node } = await lab.leader();
   await node.whenApplied(5_000);
   const { appliedIndex } = node.service.status();
@@ -51,23 +55,23 @@ test('every write comes after the snapshot once and in order, through restarts o
   await withLab(3, async (lab) => {
     const target = new MemoryTarget();
     const source = new LabSource(lab);
-    await put(lab, names(0, 5));
+    await put(lab, keyNames(0, 5));
     const first = startArchiver(target, source);
-    await caughtUp(lab, first, target);
+    await waitForCatchUp(lab, first, target);
     const { revision } = (await new ArchiveReader(target).plan()).snapshot;
     assert.is(revision, 6, 'named by what it holds');
-    await put(lab, names(5, 20));
+    await put(lab, keyNames(5, 20));
     const leader = await lab.leader();
     await leader.node.service.moveLeader(0);
-    await put(lab, names(20, 30));
+    await put(lab, keyNames(20, 30));
     await first.stop();
     assert.ok((await readArchiveStatus(target))?.released);
-    await put(lab, names(30, 40));
+    await put(lab, keyNames(30, 40));
     const second = startArchiver(target, source);
-    await put(lab, names(40, 50));
-    await caughtUp(lab, second, target);
+    await put(lab, keyNames(40, 50));
+    await waitForCatchUp(lab, second, target);
     await second.stop();
-    assert.equal(await archivedPuts(target), names(5, 50));
+    assert.equal(await archivedPuts(target), keyNames(5, 50));
     const coverage = await new ArchiveReader(target).coverage();
     assert.is(coverage.stretches.length, 1);
     assert.equal(await problemsOf(target), []);
@@ -78,19 +82,19 @@ test('a place that is away or full stops nothing and loses nothing; status and l
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     const running = startArchiver(target, new LabSource(lab));
-    await caughtUp(lab, running, target);
-    target.away = new KvError('NO_SPACE', 'the disk of the backup is full');
-    await put(lab, names(0, 30));
+    await waitForCatchUp(lab, running, target);
+    target.outageError = new KvError('NO_SPACE', 'the disk of the backup is full');
+    await put(lab, keyNames(0, 30));
     await until(() => running.archiver.progress?.problem !== '', 'the problem to be known', WAIT_MS);
     assert.match(running.archiver.progress?.problem ?? '', /the disk of the backup is full/);
     await until(() => (running.archiver.progress?.waitingBytes ?? 0) > 0, 'entries to wait', WAIT_MS);
-    await put(lab, names(30, 40));
-    target.away = undefined;
-    await caughtUp(lab, running, target);
+    await put(lab, keyNames(30, 40));
+    target.outageError = undefined;
+    await waitForCatchUp(lab, running, target);
     assert.is(running.archiver.progress?.problem, '');
     await running.stop();
-    assert.equal(await archivedPuts(target), names(0, 40));
-    assert.ok(running.logger.of('warn').includes('the archive can not be written'));
+    assert.equal(await archivedPuts(target), keyNames(0, 40));
+    assert.ok(running.logger.messagesAt('warn').includes('the archive can not be written'));
   });
 });
 
@@ -99,11 +103,11 @@ test('of two archivers one works; the other takes over when it has ended, and wh
     const target = new MemoryTarget();
     const source = new LabSource(lab);
     const one = startArchiver(target, source);
-    await caughtUp(lab, one, target);
+    await waitForCatchUp(lab, one, target);
     const two = startArchiver(target, source);
     await until(() => two.archiver.state === 'standby', 'the second to stand by', WAIT_MS);
-    await put(lab, names(0, 5));
-    await caughtUp(lab, one, target);
+    await put(lab, keyNames(0, 5));
+    await waitForCatchUp(lab, one, target);
     await one.stop();
     await until(() => two.archiver.state === 'archiving', 'the second to take over', WAIT_MS);
 
@@ -112,17 +116,17 @@ test('of two archivers one works; the other takes over when it has ended, and wh
     await two.stop();
     const three = startArchiver(cutOff, source);
     await until(() => three.archiver.state === 'archiving', 'the third to work', WAIT_MS);
-    cutOff.away = new KvError('UNAVAILABLE', 'cut off');
+    cutOff.outageError = new KvError('UNAVAILABLE', 'cut off');
     const four = startArchiver(target, source);
     await until(() => four.archiver.state === 'archiving', 'the fourth to take the lease', WAIT_MS);
-    await put(lab, names(5, 10));
-    cutOff.away = undefined;
+    await put(lab, keyNames(5, 10));
+    cutOff.outageError = undefined;
     await until(() => three.archiver.state === 'standby', 'the third to notice', WAIT_MS);
-    await caughtUp(lab, four, target);
+    await waitForCatchUp(lab, four, target);
     await Promise.all([three.stop(), four.stop()]);
     const { stretches, gaps } = await new ArchiveReader(target).coverage();
     assert.equal([stretches.length, gaps.length], [1, 0]);
-    assert.equal(await archivedPuts(target), names(0, 10));
+    assert.equal(await archivedPuts(target), keyNames(0, 10));
   });
 });
 
@@ -139,7 +143,7 @@ test('where the place overwrites objects against their condition, a lock in the 
     await until(() => one.archiver.state === 'archiving', 'the first to work', WAIT_MS);
     const two = startArchiver(target, new LabSource(lab), { lock });
     await until(
-      () => two.logger.of('warn').some((line) => line.includes('a lock in the cluster')),
+      () => two.logger.messagesAt('warn').some((line) => line.includes('a lock in the cluster')),
       'the warning',
       WAIT_MS,
     );
@@ -156,20 +160,20 @@ test('a log that was cut before it was archived is a gap at once, and a new snap
   try {
     const target = new MemoryTarget();
     const running = startArchiver(target, new LabSource(lab));
-    await caughtUp(lab, running, target);
+    await waitForCatchUp(lab, running, target);
     await running.stop();
     const { log } = lab.node(1).node.parts.storage;
     const archived = (await readArchiveStatus(target))?.progress?.index ?? 0;
     await until(
       async () => {
-        await put(lab, names(0, 20), 'v'.repeat(10_000));
+        await put(lab, keyNames(0, 20), 'v'.repeat(10_000));
         return log.firstIndex() > archived + 1;
       },
       'the log to be cut',
       WAIT_MS,
     );
     const again = startArchiver(target, new LabSource(lab));
-    await caughtUp(lab, again, target);
+    await waitForCatchUp(lab, again, target);
     const coverage = await new ArchiveReader(target).coverage();
     assert.equal([coverage.stretches.length, coverage.gaps.length], [2, 1]);
     assert.is(coverage.gaps[0]!.after.index, archived);
@@ -178,7 +182,7 @@ test('a log that was cut before it was archived is a gap at once, and a new snap
       maxLagMs: 60_000,
     });
     assert.equal(health.problems, ['there is 1 gap']);
-    assert.ok(again.logger.of('warn').some((line) => line.includes('the backup has a gap')));
+    assert.ok(again.logger.messagesAt('warn').some((line) => line.includes('the backup has a gap')));
     await again.stop();
   } finally {
     await lab.stop();
@@ -191,7 +195,7 @@ test('an archiver without the key of the archive ends with what is wrong, and gi
     const random = realPorts().random;
     const key = encryptionKeyOf(random.bytes(32));
     const first = startArchiver(target, new LabSource(lab), { seal: { compress: false, key, random } });
-    await caughtUp(lab, first, target);
+    await waitForCatchUp(lab, first, target);
     await first.stop();
     const without = startArchiver(target, new LabSource(lab));
     await until(() => without.archiver.state === 'stopped', 'it to end', WAIT_MS);
@@ -208,17 +212,17 @@ test('after a restore the archive goes on, in a new generation', async () => {
       const target = new MemoryTarget();
       const source = new LabSource(before);
       const running = startArchiver(target, source);
-      await put(before, names(0, 5));
-      await caughtUp(before, running, target);
+      await put(before, keyNames(0, 5));
+      await waitForCatchUp(before, running, target);
       source.lab = restored;
       source.clusterId = '77';
-      await put(restored, names(5, 10));
+      await put(restored, keyNames(5, 10));
       await until(
         async () => (await new ArchiveReader(target).coverage()).stretches.at(-1)?.generation.number === 2,
         'the second generation',
         WAIT_MS,
       );
-      await caughtUp(restored, running, target);
+      await waitForCatchUp(restored, running, target);
       await running.stop();
       const { stretches } = await new ArchiveReader(target).coverage();
       assert.equal(

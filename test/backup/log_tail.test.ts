@@ -14,7 +14,7 @@ import { MemoryTarget } from './archive_lab.ts';
 
 const generation = generationOf(1, '7').name;
 const POSITION = { generation, clusterId: '7', index: 10, term: 3, revision: 5, timeMs: 1_000 };
-const SEAL = { compress: false, random: realPorts().random };
+const SEAL_OPTIONS = { compress: false, random: realPorts().random };
 
 function command(index: number, term: number, timeMs: number): Entry {
   const builder = new EntryBuilder();
@@ -88,7 +88,7 @@ test('segments of one size are merged once there are many, and large ones stay',
 
 test('a merged segment holds the same entries, and an archiver that is started again goes on after it', async () => {
   const target = new MemoryTarget();
-  const log = new ArchivedLog(target, SEAL);
+  const log = new ArchivedLog(target, SEAL_OPTIONS);
   await log.load(generation);
   for (let index = 1; index <= 17; index++) {
     const segment = {
@@ -109,13 +109,13 @@ test('a merged segment holds the same entries, and an archiver that is started a
   const found = await findPosition(target, undefined);
   assert.equal(found?.position, { generation, clusterId: '7', index: 17, term: 2, revision: 17, timeMs: 17 });
   assert.is(found?.snapshot, undefined, 'a snapshot is due');
-  const again = new ArchivedLog(target, SEAL);
+  const again = new ArchivedLog(target, SEAL_OPTIONS);
   await again.load(generation);
   assert.not(await again.merge(6), 'what was merged is not merged again');
 });
 
 test('a segment with more entries than a call takes arguments is merged', async () => {
-  const log = new ArchivedLog(new MemoryTarget(), { ...SEAL, compress: true });
+  const log = new ArchivedLog(new MemoryTarget(), { ...SEAL_OPTIONS, compress: true });
   let first = 1;
   for (const count of [200_000, ...Array<number>(15).fill(1)]) {
     const entries = Array.from({ length: count }, (_, at) => noop(first + at, 3));

@@ -11,7 +11,7 @@ import { openTarget } from '../../src/backup/targets/open_target.ts';
 import { connect } from '../../src/connect.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
-import { Command, endAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { Command, killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
@@ -24,7 +24,7 @@ if (binaries !== undefined) {
   const store = await startSeaweed(binaries.weed);
   test.after(async () => {
     await store.stop();
-    await endAll();
+    await killAll();
   });
 
   test('a real object store keeps what every place must keep', async () =>

@@ -10,7 +10,7 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { hurriedPorts, MemoryTarget } from './archive_lab.ts';
+import { acceleratedPorts, MemoryTarget } from './archive_lab.ts';
 
 useVirtualTime();
 
@@ -20,7 +20,7 @@ const denied = new KvError('PERMISSION_DENIED', 'read only');
 
 test('a restore marks its snapshot, says so again and again, and ends it', async () => {
   const target = new MemoryTarget();
-  const release = await markReading(target, snapshot, hurriedPorts(READER_MARK_TTL_MS / 100));
+  const release = await markReading(target, snapshot, acceleratedPorts(READER_MARK_TTL_MS / 100));
   const [name = ''] = [...target.objects.keys()];
   assert.equal(parseReader(name), { generation: snapshot.generation, index: 5 });
   target.objects.clear();
@@ -31,9 +31,9 @@ test('a restore marks its snapshot, says so again and again, and ends it', async
 
 test('who may only read restores without a mark; other failures are told', async () => {
   const target = new MemoryTarget();
-  target.away = denied;
+  target.outageError = denied;
   await (await markReading(target, snapshot, testPorts))();
-  target.away = new KvError('UNAVAILABLE', 'away');
+  target.outageError = new KvError('UNAVAILABLE', 'away');
   assert.is(await codeOf(markReading(target, snapshot, testPorts)), 'UNAVAILABLE');
 });
 

@@ -53,7 +53,7 @@ const optionsFor = (
 });
 
 /** Writes 250 keys under app/, deletes them all, then writes a few more. */
-async function wronglyDeleted(store: Store): Promise<number> {
+async function simulateAccidentalDelete(store: Store): Promise<number> {
   await store.put('apple', 'outside');
   for (let from = 0; from < 250; from += 50)
     await store.batch(
@@ -73,7 +73,7 @@ async function wronglyDeleted(store: Store): Promise<number> {
 
 test('missing keys come back; what was written since stays unless told otherwise; keys outside are not touched', () =>
   withStore(async (store) => {
-    const revision = await wronglyDeleted(store);
+    const revision = await simulateAccidentalDelete(store);
     const { counts, examples } = await prefixDifference(optionsFor(store, revision));
     assert.equal(counts, { missing: 249, changed: 1, added: 1, ended: 0, same: 0 });
     assert.equal(examples.changed.map(text), ['app/1']);
@@ -95,7 +95,7 @@ test('missing keys come back; what was written since stays unless told otherwise
 
 test('a run that was cut off is ended by the next one', () =>
   withStore(async (store) => {
-    const revision = await wronglyDeleted(store);
+    const revision = await simulateAccidentalDelete(store);
     let left = 1;
     const cutOff = withTxn(store, async (request) => {
       if (left-- === 0) throw new KvError('UNAVAILABLE', 'cut off');
@@ -110,7 +110,7 @@ test('a run that was cut off is ended by the next one', () =>
 
 test('what somebody writes while it runs stays', () =>
   withStore(async (store) => {
-    const revision = await wronglyDeleted(store);
+    const revision = await simulateAccidentalDelete(store);
     let isFirst = true;
     const busy = withTxn(store, async (request) => {
       if (isFirst) await store.put('app/100', 'just now');

@@ -37,7 +37,7 @@ const step = fc.constantFrom<Step>(
 /**
  * Builds an archive by running one step per hour. Each log segment has three entries, twenty minutes apart.
  */
-function archiveOf(steps: readonly Step[]): ArchiveObject[] {
+function buildArchive(steps: readonly Step[]): ArchiveObject[] {
   const objects: ArchiveObject[] = [];
   let number = 1;
   let index = 1;
@@ -86,7 +86,7 @@ function archiveOf(steps: readonly Step[]): ArchiveObject[] {
 }
 
 /** Describes the outcome of a restore to `timeMs`: the last entry restored, or the rejection. */
-function restored(objects: readonly ArchiveObject[], timeMs: number | undefined): string {
+function restoreOutcome(objects: readonly ArchiveObject[], timeMs: number | undefined): string {
   try {
     const { generation, snapshot, segments } = planRestore(coverageOf(objects.map(({ name }) => name)), {
       timeMs,
@@ -115,14 +115,18 @@ test('every moment that status promises can be restored after any number of prun
   );
   fc.assert(
     fc.property(plan, ([steps, keepHours, laterHours]) => {
-      const before = archiveOf(steps);
+      const before = buildArchive(steps);
       const nowMs = START + (steps.length + laterHours) * HOUR;
       const keepMs = keepHours * HOUR;
       const removed = removableObjects(before, { keepMs, nowMs });
       const after = without(before, removed);
-      assert.is(restored(after, undefined), restored(before, undefined));
+      assert.is(restoreOutcome(after, undefined), restoreOutcome(before, undefined));
       for (let timeMs = nowMs - keepMs; timeMs <= nowMs; timeMs += HOUR / 2)
-        assert.is(restored(after, timeMs), restored(before, timeMs), new Date(timeMs).toISOString());
+        assert.is(
+          restoreOutcome(after, timeMs),
+          restoreOutcome(before, timeMs),
+          new Date(timeMs).toISOString(),
+        );
       assert.equal(removableObjects(after, { keepMs, nowMs }), [], 'once is enough');
       const names = new Set(after.map(({ name }) => name));
       for (const name of names) {
@@ -135,7 +139,7 @@ test('every moment that status promises can be restored after any number of prun
 });
 
 test('one snapshot more is kept than it takes, and what a restore reads for as long as it says so', () => {
-  const objects = archiveOf(['snapshot', 'log', 'snapshot', 'log', 'snapshot', 'log', 'snapshot', 'log']);
+  const objects = buildArchive(['snapshot', 'log', 'snapshot', 'log', 'snapshot', 'log', 'snapshot', 'log']);
   const nowMs = START + 8 * HOUR;
   const kept = (all: readonly ArchiveObject[]): number[] =>
     without(all, removableObjects(all, { keepMs: HOUR, nowMs })).flatMap(

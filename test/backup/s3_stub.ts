@@ -28,7 +28,7 @@ interface StoredObject {
 
 const hash = (data: Buffer | string): string => createHash('sha256').update(data).digest('hex');
 const hmac = (key: Buffer | string, text: string): Buffer => createHmac('sha256', key).update(text).digest();
-const escaped = (text: string): string =>
+const uriEncode = (text: string): string =>
   encodeURIComponent(text).replace(/[!'()*]/g, (sign) => `%${sign.charCodeAt(0).toString(16).toUpperCase()}`);
 
 export class S3Stub {
@@ -36,7 +36,7 @@ export class S3Stub {
   readonly requests: StubRequest[] = [];
   /** Chooses the fault for each correctly signed request. */
   fault: (request: StubRequest) => Fault = () => 'none';
-  knowsConditions = true;
+  supportsConditionalPut = true;
   pageSize = 1_000;
   sessionToken: string | undefined;
   readonly #server: Server;
@@ -45,7 +45,7 @@ export class S3Stub {
     this.#server = createServer((request, response) => {
       const chunks: Buffer[] = [];
       request.on('data', (chunk: Buffer) => chunks.push(chunk));
-      request.on('end', () => this.#answer(request, Buffer.concat(chunks), response));
+      request.on('end', () => this.#respond(request, Buffer.concat(chunks), response));
     });
   }
 
@@ -71,7 +71,7 @@ export class S3Stub {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  #answer(request: IncomingMessage, body: Buffer, response: ServerResponse): void {
+  #respond(request: IncomingMessage, body: Buffer, response: ServerResponse): void {
     const url = new URL(request.url ?? '/', 'http://stub');
     const [, bucket = '', ...path] = url.pathname.split('/');
     const key = decodeURIComponent(path.join('/'));
@@ -89,7 +89,7 @@ export class S3Stub {
     if (fault === 'break') return void request.socket.destroy();
     if (method === 'PUT') {
       const isTaken =
-        this.objects.has(key) && this.knowsConditions && request.headers['if-none-match'] === '*';
+        this.objects.has(key) && this.supportsConditionalPut && request.headers['if-none-match'] === '*';
       if (isTaken) return refuse(412, 'PreconditionFailed');
       this.objects.set(key, { bytes: body, modified: new Date() });
     } else if (method === 'DELETE') this.objects.delete(key);
@@ -136,9 +136,9 @@ function signatureProblem(request: IncomingMessage, url: URL, body: Buffer): str
   if (id !== ACCESS_KEY) return 'InvalidAccessKeyId';
   const claimed = String(request.headers['x-amz-content-sha256']);
   if (claimed !== hash(body)) return 'XAmzContentSHA256Mismatch';
-  const query = [...url.searchParams].map(([name, value]) => `${escaped(name)}=${escaped(value)}`).sort();
+  const query = [...url.searchParams].map(([name, value]) => `${uriEncode(name)}=${uriEncode(value)}`).sort();
   const headers = names.split(';').map((name) => `${name}:${String(request.headers[name]).trim()}\n`);
-  const path = url.pathname.split('/').map((part) => escaped(decodeURIComponent(part)));
+  const path = url.pathname.split('/').map((part) => uriEncode(decodeURIComponent(part)));
   const canonical = [request.method, path.join('/'), query.join('&'), headers.join(''), names, claimed];
   const date = String(request.headers['x-amz-date']);
   const scope = `${day}/${region}/s3/aws4_request`;

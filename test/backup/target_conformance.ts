@@ -3,14 +3,14 @@ import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { bytes, text } from '../bytes.ts';
 
-export async function namesIn(target: ArchiveTarget, prefix = ''): Promise<string[]> {
+export async function listNames(target: ArchiveTarget, prefix = ''): Promise<string[]> {
   const names: string[] = [];
   for await (const { name } of target.list(prefix)) names.push(name);
   return names.sort();
 }
 
 export async function checkTarget(target: ArchiveTarget): Promise<void> {
-  assert.equal(await namesIn(target), []);
+  assert.equal(await listNames(target), []);
   assert.is(await target.get('a/none'), undefined);
   await target.put('a/b/two', bytes('twofold'));
   await target.put('a/b.one', bytes('1'));
@@ -18,9 +18,9 @@ export async function checkTarget(target: ArchiveTarget): Promise<void> {
   await target.put('c/empty', bytes(''));
   assert.is(text(await target.get('a/b/two')), 'two');
   assert.is(text(await target.get('c/empty')), '');
-  assert.equal(await namesIn(target), ['a/b.one', 'a/b/two', 'c/empty']);
-  assert.equal(await namesIn(target, 'a/b/'), ['a/b/two']);
-  assert.equal(await namesIn(target, 'none/'), []);
+  assert.equal(await listNames(target), ['a/b.one', 'a/b/two', 'c/empty']);
+  assert.equal(await listNames(target, 'a/b/'), ['a/b/two']);
+  assert.equal(await listNames(target, 'none/'), []);
   for await (const found of target.list('a/b/')) {
     assert.is(found.sizeBytes, 3);
     assert.ok(Math.abs(found.modifiedMs - Date.now()) < 600_000);
@@ -39,5 +39,5 @@ export async function checkTarget(target: ArchiveTarget): Promise<void> {
 
   await target.delete('a/b/two');
   await target.delete('a/b/two');
-  assert.equal(await namesIn(target), ['a/b.one', 'c/empty', 'leases/1']);
+  assert.equal(await listNames(target), ['a/b.one', 'c/empty', 'leases/1']);
 }

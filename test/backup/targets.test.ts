@@ -12,12 +12,12 @@ import { realPorts } from '../../src/real_ports.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { ACCESS_KEY, S3Stub, SECRET_KEY } from './s3_stub.ts';
-import { checkTarget, namesIn } from './target_conformance.ts';
+import { checkTarget, listNames } from './target_conformance.ts';
 
 const bytes = Buffer.from('content');
 
 /** Returns ports that skip retry backoffs but keep request timeouts. */
-const hurried = (): Ports => {
+const portsWithoutBackoff = (): Ports => {
   const ports = realPorts();
   const { after } = ports.timers;
   return {
@@ -26,7 +26,7 @@ const hurried = (): Ports => {
   };
 };
 
-async function inDirectory(use: (path: string) => Promise<void>): Promise<void> {
+async function withTempDirectory(use: (path: string) => Promise<void>): Promise<void> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-archive-'));
   try {
     await use(path);
@@ -38,14 +38,17 @@ async function inDirectory(use: (path: string) => Promise<void>): Promise<void> 
 async function withStub(use: (stub: S3Stub, target: ArchiveTarget) => Promise<void>): Promise<void> {
   const stub = await S3Stub.start();
   try {
-    await use(stub, await openTarget('s3://bucket/some/place', { ports: hurried(), env: stub.env }));
+    await use(
+      stub,
+      await openTarget('s3://bucket/some/place', { ports: portsWithoutBackoff(), env: stub.env }),
+    );
   } finally {
     await stub.stop();
   }
 }
 
 test('a directory keeps what every place must keep, readable by its owner only', () =>
-  inDirectory(async (path) => {
+  withTempDirectory(async (path) => {
     const root = join(path, 'new', 'archive');
     const target = await openTarget(` ${root} `, { ports: realPorts(), env: {}, create: true });
     await checkTarget(target);
@@ -56,9 +59,9 @@ test('a directory keeps what every place must keep, readable by its owner only',
   }));
 
 test('a directory that is not there is an error, and no empty archive', () =>
-  inDirectory(async (path) => {
+  withTempDirectory(async (path) => {
     const target = await openTarget(join(path, 'unmounted'), { ports: realPorts(), env: {} });
-    for (const work of [namesIn(target), target.get('a'), target.put('a', bytes)]) {
+    for (const work of [listNames(target), target.get('a'), target.put('a', bytes)]) {
       const error = await failureOf(work);
       assert.is(error.code, 'UNAVAILABLE');
       assert.match(error.message, /is its disk mounted/);
@@ -66,7 +69,7 @@ test('a directory that is not there is an error, and no empty archive', () =>
   }));
 
 test('what a killed run left unfinished goes when it is old', () =>
-  inDirectory(async (path) => {
+  withTempDirectory(async (path) => {
     const later = { ...realPorts(), clock: { ...realPorts().clock, wallMs: () => Date.now() + 7_200_000 } };
     await openTarget(path, { ports: realPorts(), env: {}, create: true });
     writeFileSync(join(path, 'unfinished', 'part'), 'x');
@@ -108,7 +111,7 @@ test('what passes is tried again; an answer that was lost does not turn a succes
 test('wrong keys, a wrong bucket and a wrong token are refused at once, and say so without secrets', () =>
   withStub(async (stub) => {
     const refusal = async (env: Record<string, string>, place = 's3://bucket'): Promise<string> => {
-      const target = await openTarget(place, { ports: hurried(), env: { ...stub.env, ...env } });
+      const target = await openTarget(place, { ports: portsWithoutBackoff(), env: { ...stub.env, ...env } });
       const { code, message } = await failureOf(target.get('a'));
       assert.not.match(message, /wrong-secret/);
       return `${code} ${message}`;
@@ -124,7 +127,7 @@ test('wrong keys, a wrong bucket and a wrong token are refused at once, and say 
 
 test('credentials come from the environment, from the files of a profile, or from the service of a container', () =>
   withStub(async (stub) =>
-    inDirectory(async (home) => {
+    withTempDirectory(async (home) => {
       const { AWS_ENDPOINT_URL_S3: endpoint = '' } = stub.env;
       const credentials = join(home, 'credentials');
       const config = join(home, 'config');
@@ -137,7 +140,7 @@ test('credentials come from the environment, from the files of a profile, or fro
         `[profile  work]\nregion = eu-test-1\nendpoint_url = ${endpoint}\n[default]\nregion = x\n`,
       );
       const files = { AWS_SHARED_CREDENTIALS_FILE: credentials, AWS_CONFIG_FILE: config };
-      const ports = hurried();
+      const ports = portsWithoutBackoff();
       const put = async (env: Record<string, string>): Promise<void> =>
         (await openTarget('S3://bucket/', { ports, env })).put('a', bytes);
       await put({ ...files, AWS_PROFILE: 'work' });

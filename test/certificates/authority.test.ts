@@ -18,21 +18,24 @@ test.after(() => certificates.remove());
 
 const YEAR_MS = 365 * 86_400_000;
 const nowMs = Date.now();
-const STRICT = ['verify', '-x509_strict', '-CAfile'];
+const STRICT_VERIFY_ARGS = ['verify', '-x509_strict', '-CAfile'];
 
 function openssl(...args: string[]): string {
   const { stdout, stderr } = spawnSync('openssl', args, { encoding: 'utf8', cwd: directory });
   return stdout + stderr;
 }
 
-const invalid = (pattern: RegExp) => (error: unknown) =>
+const isInvalidArgument = (pattern: RegExp) => (error: unknown) =>
   error instanceof KvError && error.code === 'INVALID_ARGUMENT' && pattern.test(error.message);
 
 test('openssl finds nothing wrong with them, and each is good for its purpose alone', () => {
   const all = [ca, node, server, client, revoked].map(({ certificate }) => certificate);
-  assert.is(openssl(...STRICT, ca.certificate, ...all), all.map((path) => `${path}: OK\n`).join(''));
+  assert.is(
+    openssl(...STRICT_VERIFY_ARGS, ca.certificate, ...all),
+    all.map((path) => `${path}: OK\n`).join(''),
+  );
   const isFor = (purpose: string, path: string): boolean =>
-    openssl(...STRICT, ca.certificate, '-purpose', purpose, path).includes(': OK');
+    openssl(...STRICT_VERIFY_ARGS, ca.certificate, '-purpose', purpose, path).includes(': OK');
   const purposes = [node, server, client].map(({ certificate }) => [
     isFor('sslserver', certificate),
     isFor('sslclient', certificate),
@@ -57,7 +60,7 @@ test('years after 2049, long lists of names, a serial of choice', () => {
   });
   writeFileSync(join(directory, 'old.pem'), old.certificatePem);
   writeFileSync(join(directory, 'long.pem'), made.certificatePem);
-  assert.is(openssl(...STRICT, 'old.pem', 'long.pem'), 'long.pem: OK\n');
+  assert.is(openssl(...STRICT_VERIFY_ARGS, 'old.pem', 'long.pem'), 'long.pem: OK\n');
   const { serialNumber, validTo, raw } = new X509Certificate(made.certificatePem);
   assert.is(serialNumber, 'FF');
   assert.is(Date.parse(validTo), Math.floor((nowMs + 30_000 * 86_400_000) / 1000) * 1000);
@@ -84,15 +87,15 @@ test('an authority that openssl made issues certificates, too', () => {
   ) as [string, string];
   const made = issueCertificate({ certificatePem, keyPem }, { commonName: 'ann', usage: 'client', nowMs });
   writeFileSync(join(directory, 'of-own.pem'), made.certificatePem);
-  assert.is(openssl(...STRICT, 'own.pem', 'of-own.pem'), 'of-own.pem: OK\n');
+  assert.is(openssl(...STRICT_VERIFY_ARGS, 'own.pem', 'of-own.pem'), 'of-own.pem: OK\n');
   // The certificate expires no later than its CA.
   assert.is(new X509Certificate(made.certificatePem).validTo, new X509Certificate(certificatePem).validTo);
   const swapped = { certificatePem, keyPem: ca.keyPem };
   const issue = (authority: typeof swapped) => () =>
     issueCertificate(authority, { commonName: 'ann', usage: 'client', nowMs });
-  assert.throws(issue(swapped), invalid(/key does not belong to its certificate/));
-  assert.throws(issue(client), invalid(/is of no authority/));
-  assert.throws(issue({ certificatePem: 'x', keyPem: '' }), invalid(/certificate cannot be read/));
+  assert.throws(issue(swapped), isInvalidArgument(/key does not belong to its certificate/));
+  assert.throws(issue(client), isInvalidArgument(/is of no authority/));
+  assert.throws(issue({ certificatePem: 'x', keyPem: '' }), isInvalidArgument(/certificate cannot be read/));
 });
 
 test('names are read back as they were given, in one spelling', () => {
@@ -141,16 +144,19 @@ test('what cannot stand in a certificate is refused', () => {
   ])
     assert.throws(
       () => certificates.issue('x', { hosts: [host] }),
-      invalid(/^the host is .* without port$/),
+      isInvalidArgument(/^the host is .* without port$/),
       host,
     );
   for (const commonName of ['', 'a\nb', 'a\0', 'x'.repeat(65)])
-    assert.throws(() => certificates.issue('x', { commonName }), invalid(/^the name is /));
-  assert.throws(() => certificates.issue('x', { uris: ['kvorum'] }), invalid(/^the URI is /));
+    assert.throws(() => certificates.issue('x', { commonName }), isInvalidArgument(/^the name is /));
+  assert.throws(() => certificates.issue('x', { uris: ['kvorum'] }), isInvalidArgument(/^the URI is /));
   for (const days of [0, -1, Number.NaN, 1e9])
-    assert.throws(() => certificates.issue('x', { days }), invalid(/^days is /));
-  assert.throws(() => certificates.issue('x', { serial: 0n }), invalid(/^serial is /));
-  assert.throws(() => certificates.issue('x', { nowMs: nowMs + 20 * YEAR_MS }), invalid(/has expired/));
+    assert.throws(() => certificates.issue('x', { days }), isInvalidArgument(/^days is /));
+  assert.throws(() => certificates.issue('x', { serial: 0n }), isInvalidArgument(/^serial is /));
+  assert.throws(
+    () => certificates.issue('x', { nowMs: nowMs + 20 * YEAR_MS }),
+    isInvalidArgument(/has expired/),
+  );
 });
 
 test('a list of revoked certificates grows, names each once, and only those of its authority', () => {
@@ -167,19 +173,22 @@ test('a list of revoked certificates grows, names each once, and only those of i
     serials,
   );
   assert.equal(readRevocationList(pemBlocks(second)[0]!.der).serials, serials);
-  const check = [...STRICT, ca.certificate, '-crl_check_all', '-CRLfile'];
+  const check = [...STRICT_VERIFY_ARGS, ca.certificate, '-crl_check_all', '-CRLfile'];
   assert.match(openssl(...check, 'second.pem', client.certificate), /certificate revoked/);
   assert.is(openssl(...check, 'second.pem', node.certificate), `${node.certificate}: OK\n`);
 
   const other = makeAuthority({ name: 'test authority', nowMs });
-  assert.throws(() => issueRevocationList(other, pems, { nowMs }), invalid(/not of this authority/));
+  assert.throws(
+    () => issueRevocationList(other, pems, { nowMs }),
+    isInvalidArgument(/not of this authority/),
+  );
   assert.throws(
     () => issueRevocationList(other, [], { nowMs, earlier: first }),
-    invalid(/not of this authority/),
+    isInvalidArgument(/not of this authority/),
   );
   assert.throws(
     () => issueRevocationList(ca, [ca.certificatePem], { nowMs }),
-    invalid(/cannot revoke itself/),
+    isInvalidArgument(/cannot revoke itself/),
   );
   const empty = issueRevocationList(ca, [], { nowMs, days: 1 });
   writeFileSync(join(directory, 'empty.pem'), empty);

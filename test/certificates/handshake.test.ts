@@ -18,10 +18,10 @@ const nowMs = Date.now();
 const DAY_MS = 86_400_000;
 test.after(() => certificates.remove());
 
-const pair = ({ certificatePem, keyPem }: CertificateAndKey) => ({ cert: certificatePem, key: keyPem });
+const certAndKey = ({ certificatePem, keyPem }: CertificateAndKey) => ({ cert: certificatePem, key: keyPem });
 
 /** Performs a handshake. Returns the client's common name, or the reason for the rejection. */
-async function met(
+async function handshake(
   server: TlsOptions,
   from: SecureContextOptions,
   host = 'localhost',
@@ -55,10 +55,11 @@ async function met(
 }
 
 const revocations = issueRevocationList(ca, [revoked.certificatePem], { nowMs });
-const trusting = { ...pair(node), ca: ca.certificatePem, crl: revocations };
+const serverOptions = { ...certAndKey(node), ca: ca.certificatePem, crl: revocations };
 
 test('a client is known by its name; revoked, expired and foreign ones are refused', async () => {
-  const from = (who: CertificateAndKey) => met(trusting, { ...pair(who), ca: ca.certificatePem });
+  const from = (who: CertificateAndKey) =>
+    handshake(serverOptions, { ...certAndKey(who), ca: ca.certificatePem });
   assert.is(await from(client), 'ann');
   assert.is(await from(node), 'node-1');
   assert.is(await from(revoked), 'CERT_REVOKED');
@@ -67,15 +68,15 @@ test('a client is known by its name; revoked, expired and foreign ones are refus
   const stranger = makeAuthority({ name: 'test authority', nowMs });
   const foreign = issueCertificate(stranger, { commonName: 'ann', usage: 'client', nowMs });
   assert.is(await from(foreign), 'UNABLE_TO_VERIFY_LEAF_SIGNATURE');
-  const strict = { ...trusting, rejectUnauthorized: true };
-  assert.is(await met(strict, { ...pair(client), ca: ca.certificatePem }), 'ann');
-  assert.is(await met(strict, { ...pair(revoked), ca: ca.certificatePem }), 'ECONNRESET');
+  const strict = { ...serverOptions, rejectUnauthorized: true };
+  assert.is(await handshake(strict, { ...certAndKey(client), ca: ca.certificatePem }), 'ann');
+  assert.is(await handshake(strict, { ...certAndKey(revoked), ca: ca.certificatePem }), 'ECONNRESET');
 });
 
 test('a client refuses a server of another name, and one that has only the certificate of a client', async () => {
-  const ours = { ...pair(client), ca: ca.certificatePem };
-  assert.is(await met(trusting, ours, 'elsewhere.example'), 'ERR_TLS_CERT_ALTNAME_INVALID');
-  assert.is(await met({ ...trusting, ...pair(client) }, ours), 'INVALID_PURPOSE');
+  const ours = { ...certAndKey(client), ca: ca.certificatePem };
+  assert.is(await handshake(serverOptions, ours, 'elsewhere.example'), 'ERR_TLS_CERT_ALTNAME_INVALID');
+  assert.is(await handshake({ ...serverOptions, ...certAndKey(client) }, ours), 'INVALID_PURPOSE');
 });
 
 test('while an authority is replaced both are trusted, each with a list of its own', async () => {
@@ -84,13 +85,13 @@ test('while an authority is replaced both are trusted, each with a list of its o
   const trusted = ca.certificatePem + next.certificatePem;
   const lists = revocations + issueRevocationList(next, [], { nowMs });
   const crl = pemBlocks(lists).map(({ pem }) => pem);
-  const both = { ...pair(node), ca: trusted, crl };
-  const from = (who: CertificateAndKey) => ({ ...pair(who), ca: trusted });
-  assert.is(await met(both, from(client)), 'ann');
-  assert.is(await met(both, from(later)), 'eve');
-  assert.is(await met(both, from(revoked)), 'CERT_REVOKED');
+  const both = { ...certAndKey(node), ca: trusted, crl };
+  const from = (who: CertificateAndKey) => ({ ...certAndKey(who), ca: trusted });
+  assert.is(await handshake(both, from(client)), 'ann');
+  assert.is(await handshake(both, from(later)), 'eve');
+  assert.is(await handshake(both, from(revoked)), 'CERT_REVOKED');
   // Node reads only the first CRL in a PEM string, and rejects every certificate whose CA has no CRL.
-  assert.is(await met({ ...both, crl: lists }, from(later)), 'UNABLE_TO_GET_CRL');
+  assert.is(await handshake({ ...both, crl: lists }, from(later)), 'UNABLE_TO_GET_CRL');
 });
 
 test.run();

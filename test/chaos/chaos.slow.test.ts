@@ -9,7 +9,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { endAll, signal, whenTestEnds } from '../end_to_end/processes.ts';
+import { killAll, signal, whenTestEnds } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { drawPlan } from './plan.ts';
@@ -112,6 +112,6 @@ test('the same seed draws the same plan, another seed another', () => {
   assert.is(kinds.size, 15, [...kinds].join(', '));
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -13,7 +13,7 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import type { Level, OperationRecord, Step } from '../../src/history/events/observations.ts';
 import type { SeededRandom } from '../raft/random.ts';
 import { sleep } from '../waiting.ts';
-import { type Beneath, RecordedStore } from './recorded_store.ts';
+import { type CallTrace, RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';
 
 const REGISTERS = 5;
@@ -21,10 +21,10 @@ const MAX_OPERATIONS = 160;
 const MAX_UNKNOWN = 6;
 const TIMEOUT_MS = 1_500;
 const GROUP_KEYS = ['a', 'b', 'c'] as const;
-const LAST_LIMIT_MS = 30_000;
+const FINAL_READ_TIMEOUT_MS = 30_000;
 export const MAX_TTL_MS = 4_000;
 
-type Answer = Omit<Parameters<Recorder['ok']>[1], 'revision'>;
+type CallResult = Omit<Parameters<Recorder['ok']>[1], 'revision'>;
 
 interface Register {
   readonly key: string;
@@ -43,9 +43,9 @@ export class Workload {
   readonly #stores: RecordedStore[] = [];
   readonly #successes: number[];
   readonly #seenRevisions: number[] = [];
-  #registersMade = 0;
-  #timed = 0;
-  #groups = 0;
+  #registerCount = 0;
+  #ttlKeyCount = 0;
+  #groupCount = 0;
   #running = true;
   #done: Promise<unknown> = Promise.resolve();
 
@@ -77,8 +77,8 @@ export class Workload {
 
   /** Reads every register a final time, so that a lost acknowledged write shows in the history. */
   async readAll(): Promise<void> {
-    for (let number = 1; number <= this.#registersMade; number++)
-      await this.#get(0, `r/${number}`, 'linearizable', 0, LAST_LIMIT_MS);
+    for (let number = 1; number <= this.#registerCount; number++)
+      await this.#get(0, `r/${number}`, 'linearizable', 0, FINAL_READ_TIMEOUT_MS);
   }
 
   async close(): Promise<void> {
@@ -93,10 +93,10 @@ export class Workload {
       if (dice < 0.62) await this.#useRegister(client);
       else if (dice < 0.74) await this.#useGroup(client);
       else if (dice < 0.84) await this.#put(client, `a/${client + 1}/${++once}`, 60, 0);
-      else if (dice < 0.9) await this.#useTimed(client);
+      else if (dice < 0.9) await this.#useTtlKey(client);
       else if (dice < 0.96)
         await this.#put(client, `f/${this.#random.below(60)}`, 1_000 + this.#random.below(15_000), 0);
-      else await this.#readBehind(client);
+      else await this.#readStale(client);
       await sleep(this.#random.next() * 8);
     }
   }
@@ -107,7 +107,7 @@ export class Workload {
     const dice = this.#random.next();
     let operation: OperationRecord;
     if (dice < 0.4) operation = await this.#get(client, register.key, 'linearizable', 0);
-    else if (dice < 0.65) operation = await this.#put(client, register.key, this.#size(), 0);
+    else if (dice < 0.65) operation = await this.#put(client, register.key, this.#randomSize(), 0);
     else if (dice < 0.72) operation = await this.#delete(client, register.key);
     else operation = await this.#compareAndSet(client, register);
     const [result] = operation.results;
@@ -122,36 +122,36 @@ export class Workload {
     const current = this.#registers[slot];
     if (current !== undefined && current.operations < MAX_OPERATIONS && current.unknown < MAX_UNKNOWN)
       return current;
-    const register = { key: `r/${++this.#registersMade}`, operations: 0, unknown: 0, lastSeen: undefined };
+    const register = { key: `r/${++this.#registerCount}`, operations: 0, unknown: 0, lastSeen: undefined };
     this.#registers[slot] = register;
     return register;
   }
 
-  async #useTimed(client: number): Promise<void> {
+  async #useTtlKey(client: number): Promise<void> {
     const random = this.#random;
-    if (this.#timed === 0 || random.chance(0.5)) {
-      await this.#put(client, `t/${++this.#timed}`, 40, 300 + random.below(MAX_TTL_MS - 300));
+    if (this.#ttlKeyCount === 0 || random.chance(0.5)) {
+      await this.#put(client, `t/${++this.#ttlKeyCount}`, 40, 300 + random.below(MAX_TTL_MS - 300));
       return;
     }
-    const key = `t/${Math.max(1, this.#timed - random.below(20))}`;
+    const key = `t/${Math.max(1, this.#ttlKeyCount - random.below(20))}`;
     if (random.chance(0.7)) await this.#get(client, key, 'linearizable', 0);
     else await this.#touch(client, key, 300 + random.below(MAX_TTL_MS - 300));
   }
 
   /** Reads at a random consistency level, sometimes at a past revision. */
-  async #readBehind(client: number): Promise<void> {
+  async #readStale(client: number): Promise<void> {
     const random = this.#random;
-    const key = random.chance(0.7) ? `r/${1 + random.below(this.#registersMade)}` : `f/${random.below(60)}`;
+    const key = random.chance(0.7) ? `r/${1 + random.below(this.#registerCount)}` : `f/${random.below(60)}`;
     const level: Level = random.pick(['sequential', 'eventual', 'linearizable']);
-    const seen = this.#seen(client);
+    const seen = this.#seenRevision(client);
     const revision = random.chance(0.3) && seen > 0 ? Math.max(1, seen - random.below(200)) : 0;
     await this.#get(client, key, level, revision);
   }
 
   async #useGroup(client: number): Promise<void> {
     const random = this.#random;
-    if (this.#groups === 0 || random.chance(0.02)) this.#groups++;
-    const group = `g/${Math.max(1, this.#groups - random.below(2))}`;
+    if (this.#groupCount === 0 || random.chance(0.02)) this.#groupCount++;
+    const group = `g/${Math.max(1, this.#groupCount - random.below(2))}`;
     const keys = GROUP_KEYS.map((letter) => `${group}/${letter}`);
     const gets: Step[] = keys.map((key) => ({ type: 'get', key }));
     if (random.chance(0.4)) {
@@ -172,15 +172,15 @@ export class Workload {
     await this.#transact(client, 'txn', [{ key: keys[0]!, version }], puts, gets);
   }
 
-  #seen(client: number): number {
+  #seenRevision(client: number): number {
     return this.#seenRevisions[client] ?? 0;
   }
 
-  #saw(client: number, revision: number): void {
-    this.#seenRevisions[client] = Math.max(this.#seen(client), revision);
+  #recordRevision(client: number, revision: number): void {
+    this.#seenRevisions[client] = Math.max(this.#seenRevision(client), revision);
   }
 
-  #size(): number {
+  #randomSize(): number {
     return this.#random.chance(0.9) ? 40 : 2_000;
   }
 
@@ -192,9 +192,9 @@ export class Workload {
     timeoutMs = TIMEOUT_MS,
   ): Promise<OperationRecord> {
     const steps: Step[] = [{ type: 'get', key }];
-    return this.#ask(
+    return this.#recordCall(
       client,
-      { kind: 'get', steps, level, atRevision: revision, seenRevision: this.#seen(client) },
+      { kind: 'get', steps, level, atRevision: revision, seenRevision: this.#seenRevision(client) },
       async (store) => {
         const options = { level, timeoutMs, revision: revision === 0 ? undefined : revision };
         const found = await store.getEntry(key, options);
@@ -207,32 +207,36 @@ export class Workload {
   async #put(client: number, key: string, sizeBytes: number, ttlMs: number): Promise<OperationRecord> {
     const { name, text } = this.recorder.value(sizeBytes);
     const steps: Step[] = [{ type: 'put', key, value: name, ttlMs }];
-    return this.#ask(client, { kind: 'put', steps }, async (store) => {
+    return this.#recordCall(client, { kind: 'put', steps }, async (store) => {
       await store.put(key, text, { ttlMs: ttlMs === 0 ? undefined : ttlMs });
       return { results: [{ type: 'put' }] };
     });
   }
 
   async #delete(client: number, key: string): Promise<OperationRecord> {
-    return this.#ask(client, { kind: 'delete', steps: [{ type: 'delete', key }] }, async (store) => {
+    return this.#recordCall(client, { kind: 'delete', steps: [{ type: 'delete', key }] }, async (store) => {
       const { deleted } = await store.delete(key);
       return { results: [{ type: 'delete', deleted: deleted ? 1 : 0 }] };
     });
   }
 
   async #touch(client: number, key: string, ttlMs: number): Promise<OperationRecord> {
-    return this.#ask(client, { kind: 'touch', steps: [{ type: 'touch', key, ttlMs }] }, async (store) => {
-      const found = await store.touch(key, { ttlMs });
-      return { results: [{ type: 'touch', found }] };
-    });
+    return this.#recordCall(
+      client,
+      { kind: 'touch', steps: [{ type: 'touch', key, ttlMs }] },
+      async (store) => {
+        const found = await store.touch(key, { ttlMs });
+        return { results: [{ type: 'touch', found }] };
+      },
+    );
   }
 
   async #compareAndSet(client: number, { key, lastSeen }: Register): Promise<OperationRecord> {
-    const { text, name } = this.recorder.value(this.#size());
+    const { text, name } = this.recorder.value(this.#randomSize());
     const compares = [lastSeen === undefined ? { key, exists: false } : { key, value: lastSeen }];
     const steps: Step[] = [{ type: 'put', key, value: name, ttlMs: 0 }];
-    return this.#ask(client, { kind: 'txn', compares, steps }, async (store) => {
-      const compare = lastSeen === undefined ? { key, exists: false } : { key, value: padded(lastSeen) };
+    return this.#recordCall(client, { kind: 'txn', compares, steps }, async (store) => {
+      const compare = lastSeen === undefined ? { key, exists: false } : { key, value: paddedValue(lastSeen) };
       const { succeeded } = await store.txn({
         compare: [compare],
         then: [{ type: 'put', key, value: text }],
@@ -248,7 +252,7 @@ export class Workload {
     steps: readonly Step[],
     elseSteps: readonly Step[],
   ): Promise<OperationRecord> {
-    return this.#ask(client, { kind, compares, steps, elseSteps }, async (store) => {
+    return this.#recordCall(client, { kind, compares, steps, elseSteps }, async (store) => {
       const then = steps.flatMap(operationOf);
       if (kind === 'batch') {
         const puts = then.flatMap((operation) => (operation.type === 'put' ? [operation] : []));
@@ -267,13 +271,13 @@ export class Workload {
     });
   }
 
-  async #ask(
+  async #recordCall(
     client: number,
     asked: Omit<Parameters<Recorder['begin']>[0], 'client'>,
-    call: (store: Store) => Promise<Answer>,
+    call: (store: Store) => Promise<CallResult>,
   ): Promise<OperationRecord> {
     const operation = this.recorder.begin({ client: this.names[client]!, ...asked });
-    let writeIds: Beneath['writeIds'] = [];
+    let writeIds: CallTrace['writeIds'] = [];
     try {
       const told = await this.#stores[client]!.call(async (store, beneath) => {
         writeIds = beneath.writeIds;
@@ -281,7 +285,7 @@ export class Workload {
         return { ...answer, revision: beneath.revision };
       });
       this.recorder.ok(operation, told);
-      this.#saw(client, told.revision);
+      this.#recordRevision(client, told.revision);
       this.#successes[client]!++;
     } catch (error) {
       this.recorder.failed(operation, error);
@@ -292,7 +296,7 @@ export class Workload {
 }
 
 /** Rebuilds a full value from its name, which encodes the length. */
-function padded(name: string): string {
+function paddedValue(name: string): string {
   return name.padEnd(Number(name.split('/')[1]), '.');
 }
 
@@ -300,6 +304,6 @@ function operationOf(
   step: Step,
 ): ({ type: 'get'; key: string } | { type: 'put'; key: string; value: string })[] {
   if (step.type === 'get') return [{ type: 'get', key: step.key }];
-  if (step.type === 'put') return [{ type: 'put', key: step.key, value: padded(step.value) }];
+  if (step.type === 'put') return [{ type: 'put', key: step.key, value: paddedValue(step.value) }];
   return [];
 }

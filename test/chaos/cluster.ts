@@ -18,23 +18,23 @@ import type { MembersResponse, NodeStatus } from '../../src/wire/messages/messag
 import { Command, signal } from '../end_to_end/processes.ts';
 import { eventually } from '../waiting.ts';
 import { DirectNode } from './direct_node.ts';
-import { nodeEnd } from './hello_names.ts';
+import { nodeEndpointName } from './hello_names.ts';
 import type { Addresses, Network } from './network.ts';
 import type { PeerCertificates } from './peer_certificates.ts';
-import { noteResource } from './resources.ts';
-import { makeRoom, mountSmallDisk } from './small_disk.ts';
+import { recordResource } from './resources.ts';
+import { freeDiskSpace, mountSmallDisk } from './small_disk.ts';
 
 const SHIFTED_CLOCK = fileURLToPath(new URL('./shifted_clock.js', import.meta.url));
 export const MAX_RSS_BYTES = 700 * 1024 * 1024;
-const RSS_EVERY_MS = 400;
+const RSS_POLL_MS = 400;
 const PAGE_BYTES = 4096;
 /** Error messages that the injected faults legitimately cause. */
-const EXPECTED = [
+const EXPECTED_ERRORS = [
   'kvorum: this node was removed from its cluster',
   'the disk is full: no writes until there is room',
 ];
-const START_LIMIT_MS = 90_000;
-const STOP_LIMIT_MS = 30_000;
+const START_TIMEOUT_MS = 90_000;
+const STOP_TIMEOUT_MS = 30_000;
 const JOIN_ATTEMPTS = 6;
 
 export type MemberState = 'new' | 'joining' | 'up' | 'paused' | 'down' | 'removed';
@@ -50,9 +50,9 @@ export class Member {
   id = 0;
   state: MemberState = 'new';
   /** True once removal was requested. The removal may or may not take effect. */
-  removalAsked = false;
+  removalRequested = false;
   command: Command | undefined;
-  lives = 0;
+  startCount = 0;
   maxRssBytes = 0;
   readonly logs: string[] = [];
 
@@ -64,8 +64,8 @@ export class Member {
     this.clockFile = join(directory, `clock-${slot}`);
   }
 
-  get end(): string {
-    return nodeEnd(this.id);
+  get endpointName(): string {
+    return nodeEndpointName(this.id);
   }
 
   get running(): boolean {
@@ -110,14 +110,14 @@ export class Cluster {
     writeFileSync(this.#configFile, JSON.stringify(options.config));
     const endpoints = members.map(({ addresses }) => addresses.clientAdvertise);
     this.admin = connectAdmin({ endpoints, ports: realPorts() });
-    this.#rssTimer = setInterval(() => this.#lookAtMemory(), RSS_EVERY_MS);
+    this.#rssTimer = setInterval(() => this.#checkMemory(), RSS_POLL_MS);
   }
 
   /** Starts the initial members and waits for a leader. */
   static async start(options: ClusterOptions): Promise<Cluster> {
     const members: Member[] = [];
     for (let slot = 1; slot <= options.nodes; slot++) {
-      const member: Member = await placed(options, slot, () => member.end);
+      const member: Member = await createMember(options, slot, () => member.endpointName);
       member.id = slot;
       members.push(member);
     }
@@ -127,7 +127,7 @@ export class Cluster {
       .join(',');
     try {
       await Promise.all(members.map((member) => cluster.startMember(member)));
-      await cluster.leader(START_LIMIT_MS);
+      await cluster.leader(START_TIMEOUT_MS);
       return cluster;
     } catch (error) {
       await cluster.close();
@@ -167,18 +167,18 @@ export class Cluster {
         KVORUM_CHAOS_CLOCK: member.clockFile,
         ...this.#options.certificates?.environment(member.slot, member.addresses),
       },
-      launcher: this.#options.network.launcher(member.slot),
+      launcher: this.#options.network.commandPrefix(member.slot),
       nodeFlags: ['--import', SHIFTED_CLOCK],
     });
-    noteResource(this.#options.directory, { kind: 'process', pid: command.pid });
+    recordResource(this.#options.directory, { kind: 'process', pid: command.pid });
     member.command = command;
-    member.lives++;
+    member.startCount++;
     member.state = join === undefined ? 'up' : 'joining';
     command.ended.then(
-      ({ status }) => this.#ended(member, command, status),
+      ({ status }) => this.#onExit(member, command, status),
       (error) => this.failures.push(`node ${member.id}: ${error}`),
     );
-    const listening = command.line(/"event":"listening"/, START_LIMIT_MS);
+    const listening = command.line(/"event":"listening"/, START_TIMEOUT_MS);
     const first = await Promise.race([listening, command.ended]);
     if (typeof first === 'string') {
       const { node }: { node: number } = JSON.parse(first);
@@ -188,9 +188,9 @@ export class Cluster {
     }
     listening.catch(() => undefined);
     // Not a failure: another fault killed the node, or it was removed while down and exited on learning that.
-    if (member.command !== command || !this.#isOf(member, 'up', 'joining')) return;
+    if (member.command !== command || !this.#isInState(member, 'up', 'joining')) return;
     throw new Error(
-      `node ${member.id} ended with status ${first.status} instead of starting: ${lastWords(first.stderr)}`,
+      `node ${member.id} ended with status ${first.status} instead of starting: ${lastLines(first.stderr)}`,
     );
   }
 
@@ -210,14 +210,14 @@ export class Cluster {
     member.state = 'down';
     command.child.kill('SIGTERM');
     const timer = setTimeout(() => {
-      this.failures.push(`node ${member.id} did not stop within ${STOP_LIMIT_MS} ms of SIGTERM`);
+      this.failures.push(`node ${member.id} did not stop within ${STOP_TIMEOUT_MS} ms of SIGTERM`);
       command.child.kill('SIGKILL');
-    }, STOP_LIMIT_MS);
+    }, STOP_TIMEOUT_MS);
     const { status } = await command.ended;
     clearTimeout(timer);
     if (status !== 0 && status !== null)
       this.failures.push(
-        `node ${member.id} ended with status ${status} after SIGTERM: ${lastWords(command.stderr)}`,
+        `node ${member.id} ended with status ${status} after SIGTERM: ${lastLines(command.stderr)}`,
       );
   }
 
@@ -244,7 +244,7 @@ export class Cluster {
    */
   async add(stopping: () => boolean): Promise<void> {
     const slot = Math.max(...this.members.map((member) => member.slot)) + 1;
-    const member: Member = await placed(this.#options, slot, () => member.end);
+    const member: Member = await createMember(this.#options, slot, () => member.endpointName);
     this.members.push(member);
     for (let attempt = 1; attempt <= JOIN_ATTEMPTS && !stopping(); attempt++) {
       const through = this.members[attempt % (this.members.length - 1)]!;
@@ -253,7 +253,7 @@ export class Cluster {
         this.#options.note(`node ${member.id} joined in slot ${slot}`);
         return;
       } catch (error) {
-        this.#options.note(`slot ${slot} did not join through ${through.id}: ${lastWords(String(error))}`);
+        this.#options.note(`slot ${slot} did not join through ${through.id}: ${lastLines(String(error))}`);
         member.command?.child.kill('SIGKILL');
         await member.command?.ended;
         // Discard the output of the failed join. It is a CLI message and would fail the log check.
@@ -265,7 +265,7 @@ export class Cluster {
   }
 
   async remove(member: Member): Promise<void> {
-    member.removalAsked = true;
+    member.removalRequested = true;
     await this.admin.memberRemove(member.id, { timeoutMs: 5_000 });
   }
 
@@ -286,7 +286,7 @@ export class Cluster {
   }
 
   /** Runs a callback with a direct connection to one node. */
-  async direct<T>(member: Member, ask: (node: DirectNode) => Promise<T>): Promise<T> {
+  async withDirectNode<T>(member: Member, ask: (node: DirectNode) => Promise<T>): Promise<T> {
     const node = await DirectNode.connect(member.addresses.clientListen);
     try {
       return await ask(node);
@@ -296,13 +296,13 @@ export class Cluster {
   }
 
   status(member: Member): Promise<NodeStatus> {
-    return this.direct(member, (node) => node.status());
+    return this.withDirectNode(member, (node) => node.status());
   }
 
   /** Clears all node faults: frees disk space, resets clocks, and resumes or restarts processes. */
   async heal(): Promise<void> {
     for (const member of this.members) {
-      if (member.smallDisk) makeRoom(member.dataDirectory);
+      if (member.smallDisk) freeDiskSpace(member.dataDirectory);
       this.setClock(member, 0);
       this.resume(member);
     }
@@ -314,7 +314,7 @@ export class Cluster {
   checkLogs(): void {
     for (const member of this.members) {
       for (const line of member.log.split('\n')) {
-        const problem = problemOfLine(line);
+        const problem = logLineProblem(line);
         if (problem !== undefined) this.failures.push(`node ${member.id}: ${problem}`);
       }
     }
@@ -326,22 +326,22 @@ export class Cluster {
     for (const member of this.members) await this.kill(member);
   }
 
-  #isOf({ state }: Member, ...states: readonly MemberState[]): boolean {
+  #isInState({ state }: Member, ...states: readonly MemberState[]): boolean {
     return states.includes(state);
   }
 
-  #ended(member: Member, command: Command, status: number | null): void {
+  #onExit(member: Member, command: Command, status: number | null): void {
     if (member.command !== command || !member.running) return;
-    const removed = member.removalAsked && status === 0;
+    const removed = member.removalRequested && status === 0;
     member.state = removed ? 'removed' : 'down';
     if (removed) this.#options.note(`node ${member.id} was removed and has stopped`);
     else
       this.failures.push(
-        `node ${member.id} ended by itself with status ${status}: ${lastWords(command.stderr)}`,
+        `node ${member.id} ended by itself with status ${status}: ${lastLines(command.stderr)}`,
       );
   }
 
-  #lookAtMemory(): void {
+  #checkMemory(): void {
     for (const member of this.members) {
       if (!member.running || member.command === undefined) continue;
       let rssBytes: number;
@@ -360,8 +360,8 @@ export class Cluster {
   }
 }
 
-async function placed(options: ClusterOptions, slot: number, name: () => string): Promise<Member> {
-  const addresses = await options.network.place(slot, name);
+async function createMember(options: ClusterOptions, slot: number, name: () => string): Promise<Member> {
+  const addresses = await options.network.setUpNode(slot, name);
   const smallDisk = options.smallDisks.has(slot);
   const member = new Member(slot, options.directory, addresses, smallDisk);
   writeFileSync(member.clockFile, '0');
@@ -371,8 +371,8 @@ async function placed(options: ClusterOptions, slot: number, name: () => string)
 }
 
 /** Describes the problem with a line of server stderr, or returns undefined if the line is acceptable. */
-export function problemOfLine(line: string): string | undefined {
-  if (line === '' || EXPECTED.some((text) => line.includes(text))) return undefined;
+export function logLineProblem(line: string): string | undefined {
+  if (line === '' || EXPECTED_ERRORS.some((text) => line.includes(text))) return undefined;
   let entry: { level?: unknown; msg?: unknown };
   try {
     entry = JSON.parse(line);
@@ -382,12 +382,12 @@ export function problemOfLine(line: string): string | undefined {
   return entry.level === 'error' || entry.level === 'fatal' ? `logged ${line.slice(0, 600)}` : undefined;
 }
 
-function lastWords(text: string): string {
+function lastLines(text: string): string {
   return text.trim().split('\n').slice(-6).join('\n').slice(-1_500);
 }
 
 /** Returns true for a `KvError` that injected faults can cause. */
-export function isPassing(error: unknown): boolean {
+export function isTransient(error: unknown): boolean {
   return (
     error instanceof KvError &&
     (error.retryable || error.code === 'MEMBER_NOT_FOUND' || error.code === 'CLOSED')

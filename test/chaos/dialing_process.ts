@@ -7,9 +7,9 @@
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import type { Socket } from 'node:net';
 
-const FLAG = '--peer-listen';
-const LOCAL_ADDRESS = 1;
-const INODE = 9;
+const PEER_LISTEN_FLAG = '--peer-listen';
+const LOCAL_ADDRESS_COLUMN = 1;
+const INODE_COLUMN = 9;
 
 /**
  * Returns the dialing node's peer listen address, or undefined if its process has exited or is not our child.
@@ -20,14 +20,14 @@ export function listenAddressOfDialer(socket: Socket): string | undefined {
   const rows = readFileSync('/proc/net/tcp', 'utf8').split('\n');
   const row = rows
     .map((text) => text.trim().split(/\s+/))
-    .find((one) => one[LOCAL_ADDRESS] === `${host}:${port}`);
-  const inode = row?.[INODE];
+    .find((one) => one[LOCAL_ADDRESS_COLUMN] === `${host}:${port}`);
+  const inode = row?.[INODE_COLUMN];
   if (inode === undefined) return undefined;
   const children = readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8').trim().split(' ');
-  const dialer = children.find((pid) => holds(pid, `socket:[${inode}]`));
+  const dialer = children.find((pid) => hasOpenFile(pid, `socket:[${inode}]`));
   if (dialer === undefined) return undefined;
   const words = readFileSync(`/proc/${dialer}/cmdline`, 'utf8').split('\0');
-  return words[words.indexOf(FLAG) + 1];
+  return words[words.indexOf(PEER_LISTEN_FLAG) + 1];
 }
 
 /** Formats an IPv4 address as in /proc/net/tcp: hexadecimal, with the bytes reversed. */
@@ -36,17 +36,17 @@ function hexOf(address: string): string {
   return Buffer.from(bytes.reverse()).toString('hex').toUpperCase();
 }
 
-function holds(pid: string, link: string): boolean {
+function hasOpenFile(pid: string, link: string): boolean {
   const directory = `/proc/${pid}/fd`;
   try {
-    return readdirSync(directory).some((name) => linkOf(`${directory}/${name}`) === link);
+    return readdirSync(directory).some((name) => tryReadlink(`${directory}/${name}`) === link);
   } catch {
     // The process has already exited.
     return false;
   }
 }
 
-function linkOf(path: string): string | undefined {
+function tryReadlink(path: string): string | undefined {
   try {
     return readlinkSync(path);
   } catch {

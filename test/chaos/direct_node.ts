@@ -13,7 +13,7 @@ import { readBatch, readPage, writeScan, writeWatch } from '../../src/wire/clien
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 
-const ATTEMPT_MS = 3_000;
+const ATTEMPT_TIMEOUT_MS = 3_000;
 const PAGE_KEYS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
 /** The bounds of the user key space. */
@@ -21,7 +21,7 @@ const FIRST_KEY = Uint8Array.of(1);
 const PAST_LAST_KEY = Uint8Array.of(2);
 
 /** A key-value entry as stored on one node. */
-export interface HeldEntry {
+export interface StoredEntry {
   readonly key: string;
   readonly value: string;
   readonly createRevision: number;
@@ -29,7 +29,7 @@ export interface HeldEntry {
   readonly version: number;
   readonly expiresAtMs: number;
 }
-export interface HeldEvent {
+export interface StoredEvent {
   readonly revision: number;
   readonly key: string;
   readonly type: 'put' | 'delete';
@@ -50,7 +50,7 @@ export class DirectNode {
   static async connect(address: string): Promise<DirectNode> {
     const connection = await openConnection(address, {
       ports: realPorts(),
-      timeoutMs: ATTEMPT_MS,
+      timeoutMs: ATTEMPT_TIMEOUT_MS,
       name: 'direct',
       closed: () => undefined,
       leader: () => undefined,
@@ -65,12 +65,12 @@ export class DirectNode {
   }
 
   status(): Promise<NodeStatus> {
-    return this.#call(OPCODE.STATUS, (writer) => writer.varint(ATTEMPT_MS), readStatus);
+    return this.#call(OPCODE.STATUS, (writer) => writer.varint(ATTEMPT_TIMEOUT_MS), readStatus);
   }
 
   /** Live keys as of a revision. */
-  async entries(revision: number): Promise<HeldEntry[]> {
-    const held: HeldEntry[] = [];
+  async entries(revision: number): Promise<StoredEntry[]> {
+    const held: StoredEntry[] = [];
     let start: Uint8Array = FIRST_KEY;
     for (;;) {
       const request = {
@@ -86,7 +86,7 @@ export class DirectNode {
       } as const;
       const page = await this.#call(
         OPCODE.SCAN,
-        (writer) => writeScan(writer.varint(ATTEMPT_MS).varint(0), request),
+        (writer) => writeScan(writer.varint(ATTEMPT_TIMEOUT_MS).varint(0), request),
         (reader) => {
           const read = readPage(reader);
           return { more: read.more, records: read.records.map((record) => copyRecord(record)) };
@@ -100,8 +100,8 @@ export class DirectNode {
   }
 
   /** Returns all events from `fromRevision` to `toRevision`, inclusive. */
-  async events(fromRevision: number, toRevision: number): Promise<HeldEvent[]> {
-    const events: HeldEvent[] = [];
+  async events(fromRevision: number, toRevision: number): Promise<StoredEvent[]> {
+    const events: StoredEvent[] = [];
     if (fromRevision > toRevision) return events;
     const request = { start: FIRST_KEY, end: PAST_LAST_KEY, fromRevision, prevKv: false };
     const connection = this.#connection;
@@ -150,7 +150,7 @@ export class DirectNode {
       this.#connection.send({
         opcode,
         changes: false,
-        attemptDeadlineMs: performance.now() + ATTEMPT_MS,
+        attemptDeadlineMs: performance.now() + ATTEMPT_TIMEOUT_MS,
         write: (writer) => void write(writer),
         answered: (reader) => resolve(read(reader)),
         failed: reject,
@@ -159,7 +159,7 @@ export class DirectNode {
   }
 }
 
-function entryOf(record: StoredRecord): HeldEntry {
+function entryOf(record: StoredRecord): StoredEntry {
   const { createRevision, modRevision, version, expiresAtMs } = record;
   return {
     key: Buffer.from(userKey(record.key)).toString(),

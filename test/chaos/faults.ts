@@ -7,14 +7,14 @@
  * the end of any of them heals the link.
  */
 import { KvError } from '../../src/errors.ts';
-import { type Cluster, isPassing, type Member } from './cluster.ts';
+import { type Cluster, isTransient, type Member } from './cluster.ts';
 import type { LinkFault } from './link.ts';
 import { NatsNetwork } from './nats_network.ts';
 import type { Addresses, Network } from './network.ts';
-import { type Fault, type PeerWays, type Plan, type Step, shownStep, type Target } from './plan.ts';
-import { fillDisk, makeRoom } from './small_disk.ts';
+import { type Fault, formatStep, type PeerTransports, type Plan, type Step, type Target } from './plan.ts';
+import { fillDisk, freeDiskSpace } from './small_disk.ts';
 
-const LEADER_LIMIT_MS = 700;
+const LEADER_TIMEOUT_MS = 700;
 const OVERTAKE_EVERY_MS = 250;
 
 export interface FaultsOptions {
@@ -41,14 +41,14 @@ export class Faults {
     const beganMs = performance.now();
     await Promise.all(
       this.#options.plan.steps.map(async (step) => {
-        await this.#pause(step.atMs - (performance.now() - beganMs));
+        await this.#sleep(step.atMs - (performance.now() - beganMs));
         if (this.#stopping) return;
-        this.#options.note(shownStep(step));
+        this.#options.note(formatStep(step));
         try {
-          if (await this.#carryOut(step)) this.counts.set(step.kind, (this.counts.get(step.kind) ?? 0) + 1);
+          if (await this.#runStep(step)) this.counts.set(step.kind, (this.counts.get(step.kind) ?? 0) + 1);
           else this.#options.note(`  ${step.kind}: not now`);
         } catch (error) {
-          if (!isPassing(error)) throw error;
+          if (!isTransient(error)) throw error;
           this.#options.note(`  ${step.kind}: ${error instanceof KvError ? error.code : error}`);
         }
       }),
@@ -61,7 +61,7 @@ export class Faults {
     for (const wake of this.#wake.splice(0)) wake();
   }
 
-  #pause(ms: number): Promise<void> {
+  #sleep(ms: number): Promise<void> {
     if (ms <= 0 || this.#stopping) return Promise.resolve();
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, ms);
@@ -72,22 +72,28 @@ export class Faults {
     });
   }
 
-  async #carryOut(step: Step): Promise<boolean> {
+  async #runStep(step: Step): Promise<boolean> {
     const { cluster } = this.#options;
     switch (step.kind) {
       case 'kill':
-        return this.#down(await this.#find(step.node), step.forMs, (member) => cluster.kill(member));
+        return this.#stopAndRestart(await this.#resolveTarget(step.node), step.forMs, (member) =>
+          cluster.kill(member),
+        );
       case 'restart':
-        return this.#down(await this.#find(step.node), step.forMs, (member) => cluster.stop(member));
+        return this.#stopAndRestart(await this.#resolveTarget(step.node), step.forMs, (member) =>
+          cluster.stop(member),
+        );
       case 'killAll':
         await Promise.all(
-          cluster.running.map((member) => this.#down(member, step.forMs, () => cluster.kill(member))),
+          cluster.running.map((member) =>
+            this.#stopAndRestart(member, step.forMs, () => cluster.kill(member)),
+          ),
         );
         return true;
       case 'pause':
-        return this.#pauseNode(await this.#find(step.node), step.forMs);
+        return this.#pauseNode(await this.#resolveTarget(step.node), step.forMs);
       case 'clock':
-        return this.#shiftClock(await this.#find(step.node), step.offsetMs, step.forMs);
+        return this.#shiftClock(await this.#resolveTarget(step.node), step.offsetMs, step.forMs);
       case 'fullDisk':
         return this.#fillDisk(cluster.member(step.node), step.forMs);
       case 'moveLeader':
@@ -97,37 +103,37 @@ export class Faults {
         await cluster.add(() => this.#stopping);
         return true;
       case 'removeNode':
-        return this.#remove(await this.#find(step.node));
+        return this.#remove(await this.#resolveTarget(step.node));
       case 'killServer':
         return this.#killServer(step.server, step.forMs);
       case 'moveWay':
-        return this.#moveWay(step.to);
+        return this.#switchTransport(step.to);
       case 'overtake':
-        return this.#overtake(await this.#find(step.node), step.lateMs, step.forMs);
+        return this.#overtake(await this.#resolveTarget(step.node), step.lateMs, step.forMs);
       default:
-        return this.#onLinks(await this.#waysOf(step), step.forMs);
+        return this.#applyLinkFaults(await this.#affectedLinks(step), step.forMs);
     }
   }
 
   /** Resolves a target to a currently running member. */
-  async #find(target: Target): Promise<Member | undefined> {
+  async #resolveTarget(target: Target): Promise<Member | undefined> {
     const { cluster } = this.#options;
     const { running } = cluster;
     if (target === 'leader') {
-      const leader = await cluster.leader(LEADER_LIMIT_MS).catch(() => undefined);
+      const leader = await cluster.leader(LEADER_TIMEOUT_MS).catch(() => undefined);
       return leader?.running ? leader : running[0];
     }
     return running.find((member) => member.slot >= target) ?? running[0];
   }
 
-  async #down(
+  async #stopAndRestart(
     member: Member | undefined,
     forMs: number,
     end: (member: Member) => Promise<void>,
   ): Promise<boolean> {
     if (member === undefined || !member.running) return false;
     await end(member);
-    await this.#pause(forMs);
+    await this.#sleep(forMs);
     if (member.state === 'down') await this.#options.cluster.startMember(member);
     return true;
   }
@@ -136,7 +142,7 @@ export class Faults {
     const { cluster } = this.#options;
     if (member?.state !== 'up') return false;
     cluster.pause(member);
-    await this.#pause(forMs);
+    await this.#sleep(forMs);
     cluster.resume(member);
     return true;
   }
@@ -145,7 +151,7 @@ export class Faults {
     const { cluster } = this.#options;
     if (member === undefined) return false;
     cluster.setClock(member, offsetMs);
-    await this.#pause(forMs);
+    await this.#sleep(forMs);
     cluster.setClock(member, 0);
     return true;
   }
@@ -153,8 +159,8 @@ export class Faults {
   async #fillDisk(member: Member | undefined, forMs: number): Promise<boolean> {
     if (!this.#options.canFillDisks || member?.smallDisk !== true || !member.running) return false;
     fillDisk(member.dataDirectory);
-    await this.#pause(forMs);
-    makeRoom(member.dataDirectory);
+    await this.#sleep(forMs);
+    freeDiskSpace(member.dataDirectory);
     return true;
   }
 
@@ -172,13 +178,13 @@ export class Faults {
     const server = network instanceof NatsNetwork ? network.servers[number] : undefined;
     if (server?.running !== true) return false;
     await server.kill();
-    await this.#pause(forMs);
+    await this.#sleep(forMs);
     await server.start();
     return true;
   }
 
   /** Switches the peer transport one member at a time, as an operator would. */
-  async #moveWay(to: PeerWays): Promise<boolean> {
+  async #switchTransport(to: PeerTransports): Promise<boolean> {
     const { cluster } = this.#options;
     const members = cluster.members.filter(({ id, addresses }) => id !== 0 && addresses.nats !== undefined);
     for (const { id, addresses } of members)
@@ -195,43 +201,43 @@ export class Faults {
     if (member === undefined) return false;
     const others = cluster.members.filter((other) => other !== member);
     const slow: LinkFault = { kind: 'delayed', delayMs: 30, jitterMs: 60 };
-    for (const other of others) network.set(member.end, other.end, slow);
+    for (const other of others) network.set(member.endpointName, other.endpointName, slow);
     for (let left = forMs; left > 0 && !this.#stopping; left -= OVERTAKE_EVERY_MS) {
-      await this.#pause(OVERTAKE_EVERY_MS);
-      for (const other of others) network.overtake(member.end, other.end, lateMs);
+      await this.#sleep(OVERTAKE_EVERY_MS);
+      for (const other of others) network.overtake(member.endpointName, other.endpointName, lateMs);
     }
-    for (const other of others) network.set(member.end, other.end, undefined);
+    for (const other of others) network.set(member.endpointName, other.endpointName, undefined);
     return true;
   }
 
-  async #onLinks(ways: readonly Way[], forMs: number): Promise<boolean> {
+  async #applyLinkFaults(linksBetween: readonly FaultyLink[], forMs: number): Promise<boolean> {
     const { network } = this.#options;
-    for (const { from, to, how } of ways) network.set(from, to, how);
-    await this.#pause(forMs);
-    for (const { from, to } of ways) network.set(from, to, undefined);
-    return ways.length > 0;
+    for (const { from, to, how } of linksBetween) network.set(from, to, how);
+    await this.#sleep(forMs);
+    for (const { from, to } of linksBetween) network.set(from, to, undefined);
+    return linksBetween.length > 0;
   }
 
-  async #waysOf(fault: Fault): Promise<Way[]> {
+  async #affectedLinks(fault: Fault): Promise<FaultyLink[]> {
     const { cluster, clients } = this.#options;
     const members = cluster.members.filter(({ id }) => id !== 0);
-    const ends = members.map(({ end }) => end);
+    const ends = members.map(({ endpointName }) => endpointName);
     switch (fault.kind) {
       case 'isolate': {
-        const member = await this.#find(fault.node);
+        const member = await this.#resolveTarget(fault.node);
         if (member === undefined) return [];
-        return ways([member.end], ends, fault.ways, fault.how);
+        return linksBetween([member.endpointName], ends, fault.ways, fault.how);
       }
       case 'clients': {
-        const member = await this.#find(fault.node);
+        const member = await this.#resolveTarget(fault.node);
         const client = fault.client === 0 ? clients : [clients[fault.client % clients.length]!];
-        return member === undefined ? [] : ways([member.end], client, fault.ways, fault.how);
+        return member === undefined ? [] : linksBetween([member.endpointName], client, fault.ways, fault.how);
       }
       case 'split': {
         const inside = members
           .filter(({ slot }) => ((fault.mask >>> (slot - 1)) & 1) === 1)
-          .map(({ end }) => end);
-        return ways(
+          .map(({ endpointName }) => endpointName);
+        return linksBetween(
           inside,
           ends.filter((end) => !inside.includes(end)),
           'both',
@@ -239,37 +245,37 @@ export class Faults {
         );
       }
       case 'pair': {
-        const [a, b] = [await this.#find(fault.a), await this.#find(fault.b)];
+        const [a, b] = [await this.#resolveTarget(fault.a), await this.#resolveTarget(fault.b)];
         if (a === undefined || b === undefined) return [];
-        return ways([a.end], [b.end], fault.oneWay ? 'out' : 'both', fault.how);
+        return linksBetween([a.endpointName], [b.endpointName], fault.oneWay ? 'out' : 'both', fault.how);
       }
       case 'everywhere':
-        return ways(ends, ends, 'out', fault.how);
+        return linksBetween(ends, ends, 'out', fault.how);
       default:
         return [];
     }
   }
 }
 
-function peerAddressOn(ways: PeerWays, { peerAdvertise, nats }: Addresses): string {
+function peerAddressOn(linksBetween: PeerTransports, { peerAdvertise, nats }: Addresses): string {
   const overNats = `nats://${nats?.name}`;
-  if (ways === 'tcp') return peerAdvertise;
-  return ways === 'nats' ? overNats : `${overNats},${peerAdvertise}`;
+  if (linksBetween === 'tcp') return peerAdvertise;
+  return linksBetween === 'nats' ? overNats : `${overNats},${peerAdvertise}`;
 }
 
-interface Way {
+interface FaultyLink {
   readonly from: string;
   readonly to: string;
   readonly how: LinkFault;
 }
 
-function ways(
+function linksBetween(
   some: readonly string[],
   others: readonly string[],
   direction: 'in' | 'out' | 'both',
   how: LinkFault,
-): Way[] {
-  const found: Way[] = [];
+): FaultyLink[] {
+  const found: FaultyLink[] = [];
   for (const a of some) {
     for (const b of others) {
       if (a === b) continue;

@@ -18,7 +18,7 @@ import { decodeHello } from '../../transports/peer_handshake.ts';
 export type NameReader = (bytes: Uint8Array) => string | undefined;
 
 /** Returns the name of a node as a link endpoint. */
-export function nodeEnd(id: number): string {
+export function nodeEndpointName(id: number): string {
   return `node-${id}`;
 }
 
@@ -26,7 +26,7 @@ export const peerName: NameReader = (bytes) => {
   let name: string | undefined;
   const decoder = new FrameDecoder(MAX_HELLO_BYTES);
   decoder.push(bytes, (payload) => {
-    name = nodeEnd(decodeHello(payload).from);
+    name = nodeEndpointName(decodeHello(payload).from);
     decoder.stop();
   });
   return name;

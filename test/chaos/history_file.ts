@@ -54,7 +54,7 @@ export function historyLines(
   wanted: (key: string) => boolean,
 ): string[] {
   return linesOf(operations, (operation) => {
-    const told = toldOf(operation);
+    const told = toSingleKeyOp(operation);
     if (told === undefined || !wanted(told.key)) return undefined;
     const { result, succeeded, ...asked } = told;
     const answer = asked.f === 'get' ? { value: result } : {};
@@ -63,7 +63,7 @@ export function historyLines(
   });
 }
 
-type Micro = readonly ['r' | 'w', string, string | null];
+type MicroOp = readonly ['r' | 'w', string, string | null];
 
 /**
  * Returns history lines for the transactions and batches on keys that `wanted` accepts, as register reads and
@@ -76,8 +76,8 @@ export function transactionLines(
   return linesOf(operations, (operation) => {
     const steps = takenSteps(operation);
     if (operation.kind !== 'txn' && operation.kind !== 'batch') return undefined;
-    const micros = (answered: boolean): Micro[] =>
-      steps.flatMap((step, at): Micro[] => {
+    const micros = (answered: boolean): MicroOp[] =>
+      steps.flatMap((step, at): MicroOp[] => {
         const result = operation.results[at];
         if (step.type === 'put') return [['w', step.key, step.value]];
         if (step.type !== 'get') return [];
@@ -92,11 +92,13 @@ export function transactionLines(
   });
 }
 
-type Told = Omit<Line, 'process' | 'type' | 'time'>;
+type SingleKeyOp = Omit<Line, 'process' | 'type' | 'time'>;
 
 function linesOf(
   operations: readonly OperationRecord[],
-  tell: (operation: OperationRecord) => { readonly asked: Told; readonly answered: Told } | undefined,
+  tell: (
+    operation: OperationRecord,
+  ) => { readonly asked: SingleKeyOp; readonly answered: SingleKeyOp } | undefined,
 ): string[] {
   const lines: { readonly atMs: number; readonly order: number; readonly line: Line }[] = [];
   const beganMs = operations[0]?.invokedMs ?? 0;
@@ -117,7 +119,7 @@ function linesOf(
   return lines.map(({ line }) => JSON.stringify(line));
 }
 
-function toldOf(
+function toSingleKeyOp(
   operation: OperationRecord,
 ): (Pick<Line, 'f' | 'value'> & { key: string; result?: string | null; succeeded?: boolean }) | undefined {
   const cas = casOf(operation);

@@ -15,7 +15,7 @@ import { checkRevisions } from '../../src/history/guarantees/revision_check.ts';
 import { checkSessions } from '../../src/history/guarantees/session_check.ts';
 import { checkWatches } from '../../src/history/guarantees/watch_check.ts';
 import { Command } from '../end_to_end/processes.ts';
-import type { HeldEntry, HeldEvent } from './direct_node.ts';
+import type { StoredEntry, StoredEvent } from './direct_node.ts';
 
 export interface Evidence {
   readonly operations: readonly OperationRecord[];
@@ -24,8 +24,8 @@ export interface Evidence {
   readonly settled: {
     readonly fromRevision: number;
     readonly toRevision: number;
-    readonly events: readonly HeldEvent[];
-    readonly entries: readonly HeldEntry[];
+    readonly events: readonly StoredEvent[];
+    readonly entries: readonly StoredEntry[];
   };
   /** The wall-clock shifts applied to nodes. `atMs` uses the same clock as the operation records. */
   readonly shifts: readonly { readonly atMs: number; readonly offsetMs: number }[];
@@ -33,7 +33,7 @@ export interface Evidence {
   readonly nameOf: (value: string) => string;
 }
 
-const MOST_FINDINGS = 20;
+const MAX_FINDINGS = 20;
 /**
  * The allowed drift between the wall clock and the recorder's clock, which starts at wall time and advances
  * monotonically.
@@ -48,7 +48,7 @@ export const HISTORY_FILES = [
 const CHECK_SECONDS = 60;
 
 /** Runs `kvorum check-history` on the round's history files and returns the findings. */
-export async function judgeHistories(directory: string): Promise<string[]> {
+export async function checkHistories(directory: string): Promise<string[]> {
   const findings: string[] = [];
   for (const { file, model } of HISTORY_FILES) {
     const words = ['check-history', join(directory, file), '--model', model];
@@ -62,7 +62,7 @@ export async function judgeHistories(directory: string): Promise<string[]> {
   return findings;
 }
 
-export function judge(evidence: Evidence): string[] {
+export function checkRound(evidence: Evidence): string[] {
   const { operations, watchers, nameOf } = evidence;
   const { fromRevision, toRevision, events } = evidence.settled;
   const named = events.map((event) => ({ ...event, value: event.type === 'put' ? nameOf(event.value) : '' }));
@@ -77,18 +77,18 @@ export function judge(evidence: Evidence): string[] {
     ...checkSessions(operations, history),
     ...checkRevisions(operations, watchers, history),
     ...checkReadLevels(operations, history),
-    ...checkTimes(evidence, history),
+    ...checkTtls(evidence, history),
     ...checkStoreTime(history),
   ];
-  const findings = [...checkKept(evidence), ...violations.map(shown)];
-  return findings.slice(0, MOST_FINDINGS);
+  const findings = [...checkDurability(evidence), ...violations.map(formatViolation)];
+  return findings.slice(0, MAX_FINDINGS);
 }
 
 /**
  * Checks TTL expiry against the possible readings of the nodes' clocks. A shift can outlast its schedule
  * because a paused node reads the clock file late.
  */
-function checkTimes({ operations, watchers, shifts }: Evidence, history: EventHistory): readonly Violation[] {
+function checkTtls({ operations, watchers, shifts }: Evidence, history: EventHistory): readonly Violation[] {
   const settings = shifts.map(({ atMs, offsetMs }, number) => ({
     node: `shift ${number}`,
     fromMs: atMs,
@@ -103,7 +103,7 @@ function checkTimes({ operations, watchers, shifts }: Evidence, history: EventHi
 }
 
 /** Checks that the final state contains every acknowledged write to a write-once key. */
-function checkKept({ operations, settled, nameOf }: Evidence): string[] {
+function checkDurability({ operations, settled, nameOf }: Evidence): string[] {
   const findings: string[] = [];
   const live = new Map(settled.entries.map((entry) => [entry.key, nameOf(entry.value)]));
   for (const { outcome, steps, client } of operations) {
@@ -116,6 +116,6 @@ function checkKept({ operations, settled, nameOf }: Evidence): string[] {
   return findings;
 }
 
-function shown({ check, message, details }: Violation): string {
+function formatViolation({ check, message, details }: Violation): string {
   return `${check}: ${message} ${JSON.stringify(details)}`;
 }

@@ -25,7 +25,7 @@ export type LinkFault =
   | { readonly kind: 'delayed'; readonly delayMs: number; readonly jitterMs: number }
   | { readonly kind: 'throttled'; readonly bytesPerSecond: number };
 
-type Parcel = { readonly dueMs: number } & (
+type QueuedItem = { readonly dueMs: number } & (
   | { readonly what: 'bytes'; readonly bytes: Uint8Array }
   | { readonly what: 'end' | 'reset' }
 );
@@ -48,19 +48,19 @@ export function abort(socket: Socket): void {
   socket.resetAndDestroy();
 }
 
-export class Lane {
+export class LinkPipe {
   readonly #from: Socket;
   readonly #to: Socket;
   readonly #linkFault: () => LinkFault | undefined;
   readonly #random: () => number;
   readonly #counts: LinkCounts;
-  #queue: Parcel[] = [];
+  #queue: QueuedItem[] = [];
   #queuedBytes = 0;
   #lastDueMs = 0;
   #timer: NodeJS.Timeout | undefined;
   #broken = false;
   #closed = false;
-  #keeping = false;
+  #holding = false;
 
   /** Forwards data from `from` to `to`, subject to the current fault. */
   constructor(
@@ -75,17 +75,17 @@ export class Lane {
     this.#linkFault = fault;
     this.#random = random;
     this.#counts = counts;
-    to.on('drain', () => this.#readOn());
+    to.on('drain', () => this.#resumeReading());
     from.on('data', (chunk: Uint8Array) => this.push(chunk));
-    from.on('end', () => this.#add({ what: 'end', dueMs: this.#due(0) }));
+    from.on('end', () => this.#enqueue({ what: 'end', dueMs: this.#deliveryTimeMs(0) }));
     from.on('close', () => {
-      if (!from.readableEnded) this.#add({ what: 'reset', dueMs: this.#due(0) });
+      if (!from.readableEnded) this.#enqueue({ what: 'reset', dueMs: this.#deliveryTimeMs(0) });
     });
   }
 
   /** Queues bytes as if `from` had just sent them. */
   push(bytes: Uint8Array): void {
-    this.#add({ what: 'bytes', bytes, dueMs: this.#due(bytes.length) });
+    this.#enqueue({ what: 'bytes', bytes, dueMs: this.#deliveryTimeMs(bytes.length) });
   }
 
   /** Applies a changed link fault: resets the connection or reschedules its queued data. */
@@ -99,7 +99,7 @@ export class Lane {
     this.#lastDueMs = 0;
     this.#queue = this.#queue.map((parcel) => ({
       ...parcel,
-      dueMs: this.#due(parcel.what === 'bytes' ? parcel.bytes.length : 0),
+      dueMs: this.#deliveryTimeMs(parcel.what === 'bytes' ? parcel.bytes.length : 0),
     }));
     this.#deliver();
   }
@@ -107,8 +107,8 @@ export class Lane {
   /**
    * Buffers this connection's data regardless of the link fault. Passing false delivers the buffered data.
    */
-  keep(keeping: boolean): void {
-    this.#keeping = keeping;
+  setHolding(keeping: boolean): void {
+    this.#holding = keeping;
     if (!keeping) this.#deliver();
   }
 
@@ -116,13 +116,13 @@ export class Lane {
   reset(): void {
     if (this.#closed) return;
     this.#counts.resets++;
-    this.forget();
+    this.discard();
     abort(this.#from);
     abort(this.#to);
   }
 
   /** Discards queued data and stops forwarding. */
-  forget(): void {
+  discard(): void {
     this.#closed = true;
     clearTimeout(this.#timer);
     this.#queue = [];
@@ -130,10 +130,10 @@ export class Lane {
   }
 
   #fault(): LinkFault | undefined {
-    return this.#keeping ? HELD : this.#linkFault();
+    return this.#holding ? HELD : this.#linkFault();
   }
 
-  #due(sizeBytes: number): number {
+  #deliveryTimeMs(sizeBytes: number): number {
     const fault = this.#fault();
     const nowMs = performance.now();
     let dueMs = nowMs;
@@ -144,7 +144,7 @@ export class Lane {
     return this.#lastDueMs;
   }
 
-  #add(parcel: Parcel): void {
+  #enqueue(parcel: QueuedItem): void {
     if (this.#closed) return;
     const fault = this.#fault();
     if (fault?.kind === 'cut') {
@@ -172,16 +172,16 @@ export class Lane {
     for (const parcel of this.#queue) {
       if (parcel.dueMs > nowMs) break;
       done++;
-      this.#hand(parcel);
+      this.#forward(parcel);
     }
     this.#queue.splice(0, done);
     if (this.#closed) return;
-    this.#readOn();
+    this.#resumeReading();
     const next = this.#queue[0];
     if (next !== undefined) this.#timer = setTimeout(() => this.#deliver(), Math.max(1, next.dueMs - nowMs));
   }
 
-  #hand(parcel: Parcel): void {
+  #forward(parcel: QueuedItem): void {
     if (this.#to.destroyed) return;
     if (parcel.what === 'bytes') {
       this.#queuedBytes -= parcel.bytes.length;
@@ -191,7 +191,7 @@ export class Lane {
     else abort(this.#to);
   }
 
-  #readOn(): void {
+  #resumeReading(): void {
     if (this.#queuedBytes <= MAX_QUEUED_BYTES && this.#to.writableLength <= MAX_QUEUED_BYTES)
       this.#from.resume();
     else this.#from.pause();

@@ -102,11 +102,11 @@ async function withLab(run: (lab: Lab) => Promise<void>): Promise<void> {
   }
 }
 
-const THERE = ['node-1', 'node-2'] as const;
-const BACK = ['node-2', 'node-1'] as const;
+const FORWARD = ['node-1', 'node-2'] as const;
+const REVERSE = ['node-2', 'node-1'] as const;
 
 /** Opens a connection and waits until data has passed in both directions. */
-async function joined({ listener, dial }: Lab): Promise<Dialer> {
+async function openConnection({ listener, dial }: Lab): Promise<Dialer> {
   const before = listener.connections.length;
   const dialer = await dial();
   await eventually('the hello to pass', () =>
@@ -118,13 +118,13 @@ async function joined({ listener, dial }: Lab): Promise<Dialer> {
 }
 
 /** Waits long enough for data to arrive if the link were healthy. */
-async function longEnough(): Promise<void> {
+async function waitForDelivery(): Promise<void> {
   await sleep(150);
 }
 
 test('a link without a fault passes bytes both ways, and the end of a connection', async () => {
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
+    const dialer = await openConnection(lab);
     dialer.socket.write('x'.repeat(3_000_000));
     await eventually('three megabytes', () =>
       lab.listener.connections[0]!.text.length === 3_000_000 + hello.length ? true : undefined,
@@ -137,23 +137,23 @@ test('a link without a fault passes bytes both ways, and the end of a connection
 
 test('a cut resets both ends, and each new connection until it is lifted', async () => {
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
-    lab.links.set(...THERE, { kind: 'cut' });
+    const dialer = await openConnection(lab);
+    lab.links.set(...FORWARD, { kind: 'cut' });
     await eventually('a reset at both ends', () =>
       dialer.error === 'ECONNRESET' && lab.listener.connections[0]!.error === 'ECONNRESET' ? true : undefined,
     );
     const second = await lab.dial();
     await eventually('a reset of the next', () => (second.error === 'ECONNRESET' ? true : undefined));
     assert.is(lab.listener.text, hello.toString('latin1'), 'nothing of the second came through');
-    lab.links.set(...THERE, undefined);
-    await joined(lab);
+    lab.links.set(...FORWARD, undefined);
+    await openConnection(lab);
   });
 });
 
 test('a cut of the way back alone ends connections as well', async () => {
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
-    lab.links.set(...BACK, { kind: 'cut' });
+    const dialer = await openConnection(lab);
+    lab.links.set(...REVERSE, { kind: 'cut' });
     await eventually('a reset', () => (dialer.error === 'ECONNRESET' ? true : undefined));
     const second = await lab.dial();
     await eventually('a reset of the next', () => (second.error === 'ECONNRESET' ? true : undefined));
@@ -162,18 +162,18 @@ test('a cut of the way back alone ends connections as well', async () => {
 
 test('a silent link swallows: no byte, no end, no reset; the other direction goes on; afterwards the connection is reset', async () => {
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
+    const dialer = await openConnection(lab);
     const [incoming] = lab.listener.connections;
-    lab.links.set(...THERE, { kind: 'silent' });
+    lab.links.set(...FORWARD, { kind: 'silent' });
     dialer.socket.write('lost');
     incoming!.socket.write(' again');
     await eventually('the other direction', () => (dialer.text === 'welcome again' ? true : undefined));
     dialer.socket.end();
-    await longEnough();
+    await waitForDelivery();
     assert.is(incoming!.text, hello.toString('latin1'));
     assert.is(incoming!.ended, false, 'the end is not told either');
     assert.ok(lab.links.counts.bytesSwallowed >= 4);
-    lab.links.set(...THERE, undefined);
+    lab.links.set(...FORWARD, undefined);
     await eventually('a reset after the silence', () =>
       incoming!.error === 'ECONNRESET' ? true : undefined,
     );
@@ -183,7 +183,7 @@ test('a silent link swallows: no byte, no end, no reset; the other direction goe
 
 test('a silent link lets new connections be made and says nothing on them', async () => {
   await withLab(async (lab) => {
-    lab.links.set(...THERE, { kind: 'silent' });
+    lab.links.set(...FORWARD, { kind: 'silent' });
     const dialer = await lab.dial();
     await eventually('the hello to be swallowed', () =>
       lab.links.counts.bytesSwallowed === hello.length ? true : undefined,
@@ -196,8 +196,8 @@ test('a silent link lets new connections be made and says nothing on them', asyn
 
 test('a connection that lost nothing survives a silence', async () => {
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
-    lab.links.set(...THERE, { kind: 'silent' });
+    const dialer = await openConnection(lab);
+    lab.links.set(...FORWARD, { kind: 'silent' });
     lab.links.heal();
     dialer.socket.write('!');
     await eventually('the byte', () => (lab.listener.text.endsWith('!') ? true : undefined));
@@ -206,15 +206,15 @@ test('a connection that lost nothing survives a silence', async () => {
 
 test('a held link delivers everything, in order, when it is let go', async () => {
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
-    lab.links.set(...THERE, { kind: 'held' });
+    const dialer = await openConnection(lab);
+    lab.links.set(...FORWARD, { kind: 'held' });
     dialer.socket.write('one ');
-    await longEnough();
+    await waitForDelivery();
     dialer.socket.write('two ');
     // This exceeds the proxy's queue limit, so the rest stays in the sender's buffers.
     dialer.socket.write('x'.repeat(5_000_000));
     dialer.socket.end();
-    await longEnough();
+    await waitForDelivery();
     assert.is(lab.listener.text, hello.toString('latin1'));
     lab.links.heal();
     await eventually('all of it', () => (lab.listener.connections[0]!.ended ? true : undefined));
@@ -224,11 +224,11 @@ test('a held link delivers everything, in order, when it is let go', async () =>
 });
 
 /** Measures how long `sizeBytes` bytes take to cross a link with the given fault. */
-async function passageMs(fault: LinkFault, sizeBytes: number): Promise<number> {
+async function transferTimeMs(fault: LinkFault, sizeBytes: number): Promise<number> {
   let elapsedMs = 0;
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
-    lab.links.set(...THERE, fault);
+    const dialer = await openConnection(lab);
+    lab.links.set(...FORWARD, fault);
     const beganMs = performance.now();
     dialer.socket.write('x'.repeat(sizeBytes));
     await eventually('the bytes', () =>
@@ -240,25 +240,25 @@ async function passageMs(fault: LinkFault, sizeBytes: number): Promise<number> {
 }
 
 test('a delayed link delays, by its jitter too', async () => {
-  const elapsedMs = await passageMs({ kind: 'delayed', delayMs: 200, jitterMs: 100 }, 10);
+  const elapsedMs = await transferTimeMs({ kind: 'delayed', delayMs: 200, jitterMs: 100 }, 10);
   assert.ok(elapsedMs >= 245, `${elapsedMs} ms`);
 });
 
 test('a throttled link takes as long as its rate says', async () => {
-  const elapsedMs = await passageMs({ kind: 'throttled', bytesPerSecond: 1_000_000 }, 400_000);
+  const elapsedMs = await transferTimeMs({ kind: 'throttled', bytesPerSecond: 1_000_000 }, 400_000);
   assert.ok(elapsedMs >= 390, `${elapsedMs} ms`);
 });
 
 test('bytes that a new connection has overtaken arrive late, on the old one, and then it ends', async () => {
   await withLab(async (lab) => {
-    const old = await joined(lab);
-    lab.links.set(...THERE, { kind: 'held' });
+    const old = await openConnection(lab);
+    lab.links.set(...FORWARD, { kind: 'held' });
     old.socket.write('old');
-    await longEnough();
-    assert.is(lab.links.overtake(...THERE, 400), 1);
+    await waitForDelivery();
+    assert.is(lab.links.overtake(...FORWARD, 400), 1);
     lab.links.heal();
     await eventually('the reset of the dialing end', () => (old.error === 'ECONNRESET' ? true : undefined));
-    const young = await joined(lab);
+    const young = await openConnection(lab);
     young.socket.write('young');
     await eventually('the old bytes', () => (lab.listener.text.includes('old') ? true : undefined));
     assert.ok(lab.listener.text.indexOf('young') < lab.listener.text.indexOf('old'), 'overtaken');
@@ -274,7 +274,7 @@ test('bytes that a new connection has overtaken arrive late, on the old one, and
 
 test('faults of other links leave a connection alone', async () => {
   await withLab(async (lab) => {
-    const dialer = await joined(lab);
+    const dialer = await openConnection(lab);
     lab.links.set('node-1', 'node-3', { kind: 'cut' });
     lab.links.set('node-3', 'node-2', { kind: 'silent' });
     dialer.socket.write('!');

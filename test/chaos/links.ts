@@ -11,22 +11,22 @@
  */
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import type { NameReader } from './hello_names.ts';
-import { abort, Lane, type LinkCounts, type LinkFault } from './link.ts';
+import { abort, type LinkCounts, type LinkFault, LinkPipe } from './link.ts';
 
-const HELLO_LIMIT_MS = 15_000;
+const HELLO_TIMEOUT_MS = 15_000;
 const MAX_HELLO_WAIT_BYTES = 64 * 1024;
 
 /** A proxied connection. */
-interface Passage {
+interface ProxiedConnection {
   readonly dialer: string;
   readonly target: string;
   readonly near: Socket;
   readonly far: Socket;
-  readonly there: Lane;
-  readonly back: Lane;
+  readonly there: LinkPipe;
+  readonly back: LinkPipe;
 }
 
-export interface DoorOptions {
+export interface ProxyOptions {
   /** Returns the name of the endpoint behind this proxy. */
   readonly name: () => string;
   /** The HOST:PORT to forward to. */
@@ -52,7 +52,7 @@ export class Links {
   };
   readonly #faults = new Map<string, LinkFault>();
   readonly #servers = new Map<number, Server>();
-  readonly #passages = new Set<Passage>();
+  readonly #connections = new Set<ProxiedConnection>();
   readonly #sockets = new Set<Socket>();
   readonly #random: () => number;
 
@@ -61,8 +61,10 @@ export class Links {
   }
 
   /** Opens the proxy in front of one address of one node. */
-  async open(options: DoorOptions): Promise<void> {
-    const server = createServer({ allowHalfOpen: true, noDelay: true }, (near) => this.#greet(near, options));
+  async open(options: ProxyOptions): Promise<void> {
+    const server = createServer({ allowHalfOpen: true, noDelay: true }, (near) =>
+      this.#accept(near, options),
+    );
     await new Promise<void>((resolve, reject) => {
       server.once('error', reject);
       server.listen(options.port, options.host ?? '127.0.0.1', resolve);
@@ -72,23 +74,23 @@ export class Links {
 
   /** Sets the fault on the link from `from` to `to`. Passing undefined clears it. */
   set(from: string, to: string, fault: LinkFault | undefined): void {
-    const link = linkOf(from, to);
+    const link = linkKey(from, to);
     if (fault === undefined) this.#faults.delete(link);
     else this.#faults.set(link, fault);
-    for (const passage of [...this.#passages]) {
+    for (const passage of [...this.#connections]) {
       if (passage.dialer === from && passage.target === to) passage.there.faultChanged();
       else if (passage.dialer === to && passage.target === from) passage.back.faultChanged();
     }
   }
 
   fault(from: string, to: string): LinkFault | undefined {
-    return this.#faults.get(linkOf(from, to));
+    return this.#faults.get(linkKey(from, to));
   }
 
   /** Clears all faults. */
   heal(): void {
     this.#faults.clear();
-    for (const { there, back } of [...this.#passages]) {
+    for (const { there, back } of [...this.#connections]) {
       there.faultChanged();
       back.faultChanged();
     }
@@ -100,13 +102,13 @@ export class Links {
    * hold the link first so that data is in flight. Returns the number of affected connections.
    */
   overtake(from: string, to: string, lateMs: number): number {
-    const overtaken = [...this.#passages].filter(({ dialer, target }) => dialer === from && target === to);
+    const overtaken = [...this.#connections].filter(({ dialer, target }) => dialer === from && target === to);
     for (const { near, there, back } of overtaken) {
-      back.forget();
-      there.keep(true);
+      back.discard();
+      there.setHolding(true);
       // The target sees this reset only after the buffered data.
       abort(near);
-      setTimeout(() => there.keep(false), lateMs).unref();
+      setTimeout(() => there.setHolding(false), lateMs).unref();
     }
     return overtaken.length;
   }
@@ -115,9 +117,9 @@ export class Links {
     const closed = [...this.#servers.values()].map(
       (server) => new Promise<void>((resolve) => server.close(() => resolve())),
     );
-    for (const { there, back } of this.#passages) {
-      there.forget();
-      back.forget();
+    for (const { there, back } of this.#connections) {
+      there.discard();
+      back.discard();
     }
     for (const socket of this.#sockets) socket.destroy();
     await Promise.all(closed);
@@ -130,15 +132,15 @@ export class Links {
   }
 
   /** Identifies the dialer, then connects it to the target. */
-  #greet(near: Socket, options: DoorOptions): void {
+  #accept(near: Socket, options: ProxyOptions): void {
     this.#track(near);
     this.counts.connections++;
     const { nameOf } = options;
     if (nameOf === undefined) {
-      this.#join(near, options.dialer?.() ?? '', new Uint8Array(0), options);
+      this.#connectTarget(near, options.dialer?.() ?? '', new Uint8Array(0), options);
       return;
     }
-    const timer = setTimeout(() => abort(near), HELLO_LIMIT_MS);
+    const timer = setTimeout(() => abort(near), HELLO_TIMEOUT_MS);
     let early = Buffer.alloc(0);
     const read = (chunk: Uint8Array): void => {
       early = Buffer.concat([early, chunk]);
@@ -158,7 +160,7 @@ export class Links {
       clearTimeout(timer);
       near.off('data', read);
       near.off('end', gone);
-      this.#join(near, dialer, early, options);
+      this.#connectTarget(near, dialer, early, options);
     };
     const gone = (): void => {
       near.destroy();
@@ -168,21 +170,21 @@ export class Links {
     near.on('close', () => clearTimeout(timer));
   }
 
-  #join(near: Socket, dialer: string, early: Uint8Array, options: DoorOptions): void {
+  #connectTarget(near: Socket, dialer: string, early: Uint8Array, options: ProxyOptions): void {
     const target = options.name();
     const colon = options.target.lastIndexOf(':');
     const [host, port] = [options.target.slice(0, colon), Number(options.target.slice(colon + 1))];
     const far = connect({ host, port, noDelay: true, allowHalfOpen: true });
     this.#track(far);
-    const there = this.#lane(near, far, dialer, target);
-    const back = this.#lane(far, near, target, dialer);
-    const passage: Passage = { dialer, target, near, far, there, back };
-    this.#passages.add(passage);
+    const there = this.#createPipe(near, far, dialer, target);
+    const back = this.#createPipe(far, near, target, dialer);
+    const passage: ProxiedConnection = { dialer, target, near, far, there, back };
+    this.#connections.add(passage);
     const closed = (): void => {
       if (!near.destroyed || !far.destroyed) return;
-      there.forget();
-      back.forget();
-      this.#passages.delete(passage);
+      there.discard();
+      back.discard();
+      this.#connections.delete(passage);
     };
     near.on('close', closed);
     far.on('close', closed);
@@ -190,11 +192,11 @@ export class Links {
     else if (early.length > 0) there.push(early);
   }
 
-  #lane(from: Socket, to: Socket, source: string, destination: string): Lane {
-    return new Lane(from, to, () => this.fault(source, destination), this.#random, this.counts);
+  #createPipe(from: Socket, to: Socket, source: string, destination: string): LinkPipe {
+    return new LinkPipe(from, to, () => this.fault(source, destination), this.#random, this.counts);
   }
 }
 
-function linkOf(from: string, to: string): string {
+function linkKey(from: string, to: string): string {
   return `${from} ${to}`;
 }

@@ -14,9 +14,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { HISTORY_FILES } from './judge.ts';
-import { drawPlan, FAULT_KINDS, type Plan, type PlanOptions, shownStep } from './plan.ts';
-import { giveBack } from './resources.ts';
-import { AFTERMATH_LIMIT_MS, type RoundResult, runRound } from './round.ts';
+import { drawPlan, FAULT_KINDS, formatStep, type Plan, type PlanOptions } from './plan.ts';
+import { releaseResources } from './resources.ts';
+import { type RoundResult, runRound, SETTLE_TIMEOUT_MS } from './round.ts';
 
 const RESULT_FILE = 'result.json';
 const USAGE = `usage: npm run chaos -- [OPTIONS]
@@ -80,7 +80,7 @@ function parseOptions(args: readonly string[]): Options {
     else if (name === '--tls') options.tls = true;
     else if (name === '--keep') options.keep = true;
     else if (name === '--plan') options.plan = true;
-    else if (name === '--network') options.network = networkNamed(args[++at]);
+    else if (name === '--network') options.network = parseNetwork(args[++at]);
     else if (name === '--faults') options.faults = faultKinds(args[++at]);
     else if (name === '--directory') options.directory = args[++at];
     else throw new Error(`${name} is no option`);
@@ -88,7 +88,7 @@ function parseOptions(args: readonly string[]): Options {
   return options;
 }
 
-function networkNamed(name: string | undefined): Plan['network'] {
+function parseNetwork(name: string | undefined): Plan['network'] {
   if (name === 'proxy' || name === 'namespaces' || name === 'nats') return name;
   throw new Error(`--network is ${name}, allowed: proxy, namespaces, nats`);
 }
@@ -100,16 +100,16 @@ function faultKinds(text = ''): string[] {
   return kinds;
 }
 
-interface Running {
+interface RunningRound {
   readonly child: ChildProcess;
   readonly directory: string;
 }
 
 /** Runs rounds as child processes. */
-class Rounds {
+class RoundRunner {
   readonly #options: Options;
   readonly #root: string;
-  readonly #running = new Set<Running>();
+  readonly #running = new Set<RunningRound>();
   readonly results: RoundResult[] = [];
 
   constructor(options: Options) {
@@ -120,7 +120,7 @@ class Rounds {
   async run(): Promise<void> {
     let next = 0;
     const lane = async (): Promise<void> => {
-      while (next < this.#options.rounds) await this.#round(this.#options.seed + next++);
+      while (next < this.#options.rounds) await this.#runRound(this.#options.seed + next++);
     };
     await Promise.all(Array.from({ length: this.#options.jobs }, lane));
     if (this.results.every(({ failures }) => failures.length === 0) && !this.#options.keep)
@@ -131,13 +131,13 @@ class Rounds {
   abandon(): void {
     for (const { child, directory } of this.#running) {
       child.kill('SIGKILL');
-      giveBack(directory, !this.#options.keep);
+      releaseResources(directory, !this.#options.keep);
     }
     if (!this.#options.keep && this.results.every(({ failures }) => failures.length === 0))
       rmSync(this.#root, { recursive: true, force: true, maxRetries: 5 });
   }
 
-  async #round(seed: number): Promise<void> {
+  async #runRound(seed: number): Promise<void> {
     const { seconds, nodes, network, tls, faults, keep } = this.#options;
     const directory = join(this.#root, `round-${seed}`);
     const args = ['--seed', String(seed), '--seconds', String(seconds), '--directory', directory];
@@ -153,7 +153,7 @@ class Rounds {
     const output: Buffer[] = [];
     child.stdout.on('data', (chunk: Buffer) => output.push(chunk));
     child.stderr.on('data', (chunk: Buffer) => output.push(chunk));
-    const timer = setTimeout(() => child.kill('SIGKILL'), seconds * 1000 + AFTERMATH_LIMIT_MS);
+    const timer = setTimeout(() => child.kill('SIGKILL'), seconds * 1000 + SETTLE_TIMEOUT_MS);
     const ending = await new Promise<string>((resolve) =>
       child.on('close', (status, signal) => resolve(signal ?? String(status))),
     );
@@ -162,11 +162,11 @@ class Rounds {
     const result = resultOf(directory, seed, ending, Buffer.concat(output).toString());
     this.results.push(result);
     const failed = result.failures.length > 0;
-    giveBack(directory, !failed && !keep);
-    this.#tell(result, directory);
+    releaseResources(directory, !failed && !keep);
+    this.#report(result, directory);
   }
 
-  #tell(result: RoundResult, directory: string): void {
+  #report(result: RoundResult, directory: string): void {
     const { seed, nodes, network, failures, skipped, operations, unknown, events, faults, maxRssBytes } =
       result;
     const made = Object.entries(faults).map(([kind, count]) => `${kind} ${count}`);
@@ -234,7 +234,7 @@ async function main(): Promise<void> {
   if (options.plan) {
     for (let seed = options.seed; seed < options.seed + options.rounds; seed++) {
       const { steps, ...plan } = drawPlan(planOptions({ ...options, seed }));
-      console.log(`${JSON.stringify(plan)}\n${steps.map(shownStep).join('\n')}`);
+      console.log(`${JSON.stringify(plan)}\n${steps.map(formatStep).join('\n')}`);
     }
     return;
   }
@@ -245,12 +245,12 @@ async function main(): Promise<void> {
     setInterval(() => {
       if (process.ppid !== parent) process.exit(1);
     }, 1_000).unref();
-    process.on('exit', () => giveBack(directory, false));
+    process.on('exit', () => releaseResources(directory, false));
     const result = await runRound(drawPlan(planOptions(options)), directory);
     writeFileSync(join(directory, RESULT_FILE), JSON.stringify(result));
     process.exit(0);
   }
-  const rounds = new Rounds(options);
+  const rounds = new RoundRunner(options);
   process.on('exit', () => rounds.abandon());
   await rounds.run();
   const { results } = rounds;

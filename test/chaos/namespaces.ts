@@ -16,12 +16,12 @@
 import { spawnSync } from 'node:child_process';
 import type { LinkFault } from './link.ts';
 import type { Addresses, Network } from './network.ts';
-import { noteResource } from './resources.ts';
+import { recordResource } from './resources.ts';
 
 const CLIENT_PORT = 7400;
 const PEER_PORT = 7401;
-const OUTSIDE = 254;
-const NOBODY = '02:00:00:00:00:01';
+const BRIDGE_HOST = 254;
+const BLACKHOLE_MAC = '02:00:00:00:00:01';
 const DOWN_MS = 150;
 
 /** Returns the reason why network namespaces are unavailable, or undefined if they work. */
@@ -32,13 +32,13 @@ export function namespaceProblem(): string | undefined {
     ['link', 'add', `${name}b`, 'type', 'bridge'],
     ['link', 'add', `${name}v`, 'type', 'veth', 'peer', 'name', `${name}w`],
   ];
-  const failed = attempts.map((args) => run(args)).find((result) => result !== undefined);
+  const failed = attempts.map((args) => tryIp(args)).find((result) => result !== undefined);
   for (const args of [
     ['link', 'delete', `${name}v`],
     ['link', 'delete', `${name}b`],
     ['netns', 'delete', name],
   ])
-    run(args);
+    tryIp(args);
   return failed;
 }
 
@@ -49,33 +49,33 @@ export class NamespaceNetwork implements Network {
   readonly #subnet = `10.${96 + ((process.pid >>> 8) & 31)}.${process.pid & 255}`;
   readonly #slots = new Map<number, () => string>();
   /** MAC addresses by host number. */
-  readonly #hardware = new Map<number, string>();
-  readonly #cut = new Set<string>();
+  readonly #macAddresses = new Map<number, string>();
+  readonly #cutLinks = new Set<string>();
   readonly #throttled = new Set<number>();
   #changes = 0;
 
   constructor(directory: string) {
     this.#directory = directory;
     const bridge = `${this.#prefix}b`;
-    noteResource(directory, { kind: 'link', name: bridge });
-    must(['link', 'add', bridge, 'type', 'bridge', 'forward_delay', '0', 'stp_state', '0']);
-    must(['addr', 'add', `${this.#subnet}.${OUTSIDE}/24`, 'dev', bridge]);
-    must(['link', 'set', bridge, 'address', hardwareOf(OUTSIDE), 'up']);
-    this.#hardware.set(OUTSIDE, hardwareOf(OUTSIDE));
+    recordResource(directory, { kind: 'link', name: bridge });
+    runIp(['link', 'add', bridge, 'type', 'bridge', 'forward_delay', '0', 'stp_state', '0']);
+    runIp(['addr', 'add', `${this.#subnet}.${BRIDGE_HOST}/24`, 'dev', bridge]);
+    runIp(['link', 'set', bridge, 'address', macAddressOf(BRIDGE_HOST), 'up']);
+    this.#macAddresses.set(BRIDGE_HOST, macAddressOf(BRIDGE_HOST));
   }
 
-  async place(slot: number, name: () => string): Promise<Addresses> {
+  async setUpNode(slot: number, name: () => string): Promise<Addresses> {
     const { namespace, outer } = this.#names(slot);
     this.#slots.set(slot, name);
-    noteResource(this.#directory, { kind: 'namespace', name: namespace });
-    noteResource(this.#directory, { kind: 'link', name: outer });
-    must(['netns', 'add', namespace]);
-    must(['link', 'add', outer, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', namespace]);
-    must(['link', 'set', outer, 'master', `${this.#prefix}b`, 'up']);
-    must(['-n', namespace, 'link', 'set', 'eth0', 'address', hardwareOf(slot), 'up']);
-    must(['-n', namespace, 'link', 'set', 'lo', 'up']);
-    must(['-n', namespace, 'addr', 'add', `${this.#subnet}.${slot}/24`, 'dev', 'eth0']);
-    this.#hardware.set(slot, hardwareOf(slot));
+    recordResource(this.#directory, { kind: 'namespace', name: namespace });
+    recordResource(this.#directory, { kind: 'link', name: outer });
+    runIp(['netns', 'add', namespace]);
+    runIp(['link', 'add', outer, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', namespace]);
+    runIp(['link', 'set', outer, 'master', `${this.#prefix}b`, 'up']);
+    runIp(['-n', namespace, 'link', 'set', 'eth0', 'address', macAddressOf(slot), 'up']);
+    runIp(['-n', namespace, 'link', 'set', 'lo', 'up']);
+    runIp(['-n', namespace, 'addr', 'add', `${this.#subnet}.${slot}/24`, 'dev', 'eth0']);
+    this.#macAddresses.set(slot, macAddressOf(slot));
     const address = `${this.#subnet}.${slot}`;
     return {
       clientListen: `${address}:${CLIENT_PORT}`,
@@ -85,7 +85,7 @@ export class NamespaceNetwork implements Network {
     };
   }
 
-  launcher(slot: number): readonly string[] {
+  commandPrefix(slot: number): readonly string[] {
     return ['ip', 'netns', 'exec', this.#names(slot).namespace];
   }
 
@@ -94,39 +94,39 @@ export class NamespaceNetwork implements Network {
     if (source === destination) return;
     this.#changes++;
     if (fault?.kind === 'delayed' || fault?.kind === 'throttled') {
-      this.#throttle(source === OUTSIDE ? destination : source, fault);
+      this.#throttle(source === BRIDGE_HOST ? destination : source, fault);
       return;
     }
-    this.#cutWay(source, destination, fault !== undefined);
-    if (fault === undefined && source !== OUTSIDE) this.#throttle(source, undefined);
+    this.#setBlackhole(source, destination, fault !== undefined);
+    if (fault === undefined && source !== BRIDGE_HOST) this.#throttle(source, undefined);
   }
 
   overtake(from: string): void {
     const slot = this.#hostOf(from);
-    if (slot === OUTSIDE) return;
+    if (slot === BRIDGE_HOST) return;
     const { outer } = this.#names(slot);
     this.#changes++;
-    must(['link', 'set', outer, 'down']);
+    runIp(['link', 'set', outer, 'down']);
     // Taking the interface down loses only the packets in flight.
-    setTimeout(() => run(['link', 'set', outer, 'up']), DOWN_MS);
+    setTimeout(() => tryIp(['link', 'set', outer, 'up']), DOWN_MS);
   }
 
   heal(): void {
-    for (const way of [...this.#cut]) {
+    for (const way of [...this.#cutLinks]) {
       const [source, destination] = way.split(' ').map(Number) as [number, number];
-      this.#cutWay(source, destination, false);
+      this.#setBlackhole(source, destination, false);
     }
     for (const slot of [...this.#throttled]) this.#throttle(slot, undefined);
-    for (const slot of this.#slots.keys()) must(['link', 'set', this.#names(slot).outer, 'up']);
+    for (const slot of this.#slots.keys()) runIp(['link', 'set', this.#names(slot).outer, 'up']);
   }
 
   async close(): Promise<void> {
     for (const slot of this.#slots.keys()) {
       const { namespace, outer } = this.#names(slot);
-      run(['link', 'delete', outer]);
-      run(['netns', 'delete', namespace]);
+      tryIp(['link', 'delete', outer]);
+      tryIp(['netns', 'delete', namespace]);
     }
-    run(['link', 'delete', `${this.#prefix}b`]);
+    tryIp(['link', 'delete', `${this.#prefix}b`]);
   }
 
   report(): string {
@@ -139,19 +139,19 @@ export class NamespaceNetwork implements Network {
 
   #hostOf(end: string): number {
     for (const [slot, name] of this.#slots) if (name() === end) return slot;
-    return OUTSIDE;
+    return BRIDGE_HOST;
   }
 
-  #cutWay(source: number, destination: number, cut: boolean): void {
+  #setBlackhole(source: number, destination: number, cut: boolean): void {
     const way = `${source} ${destination}`;
-    if (this.#cut.has(way) === cut) return;
-    const inside = source === OUTSIDE ? [] : ['-n', this.#names(source).namespace];
-    const device = source === OUTSIDE ? `${this.#prefix}b` : 'eth0';
-    const hardware = cut ? NOBODY : this.#hardware.get(destination)!;
+    if (this.#cutLinks.has(way) === cut) return;
+    const inside = source === BRIDGE_HOST ? [] : ['-n', this.#names(source).namespace];
+    const device = source === BRIDGE_HOST ? `${this.#prefix}b` : 'eth0';
+    const hardware = cut ? BLACKHOLE_MAC : this.#macAddresses.get(destination)!;
     const address = `${this.#subnet}.${destination}`;
-    must([...inside, 'neigh', 'replace', address, 'lladdr', hardware, 'dev', device, 'nud', 'permanent']);
-    if (cut) this.#cut.add(way);
-    else this.#cut.delete(way);
+    runIp([...inside, 'neigh', 'replace', address, 'lladdr', hardware, 'dev', device, 'nud', 'permanent']);
+    if (cut) this.#cutLinks.add(way);
+    else this.#cutLinks.delete(way);
   }
 
   #throttle(slot: number, fault: LinkFault | undefined): void {
@@ -159,30 +159,30 @@ export class NamespaceNetwork implements Network {
     const inside = ['netns', 'exec', this.#names(slot).namespace, 'tc', 'qdisc'];
     if (fault === undefined) {
       this.#throttled.delete(slot);
-      run([...inside, 'delete', 'dev', 'eth0', 'root']);
+      tryIp([...inside, 'delete', 'dev', 'eth0', 'root']);
       return;
     }
     const bytesPerSecond = fault.kind === 'throttled' ? fault.bytesPerSecond : 200_000;
     const rate = ['rate', `${bytesPerSecond * 8}bit`, 'burst', '16kb', 'latency', '300ms'];
     // If the kernel lacks the tbf qdisc too, the step has no effect. The report counts link changes, not
     // their effects.
-    if (run([...inside, 'replace', 'dev', 'eth0', 'root', 'tbf', ...rate]) === undefined)
+    if (tryIp([...inside, 'replace', 'dev', 'eth0', 'root', 'tbf', ...rate]) === undefined)
       this.#throttled.add(slot);
   }
 }
 
-function hardwareOf(host: number): string {
+function macAddressOf(host: number): string {
   return `02:6b:76:00:00:${host.toString(16).padStart(2, '0')}`;
 }
 
 /** Runs `ip`. Returns an error message, or undefined on success. */
-function run(args: readonly string[]): string | undefined {
+function tryIp(args: readonly string[]): string | undefined {
   const { status, stderr, error } = spawnSync('ip', args);
   if (status === 0) return undefined;
   return `ip ${args.join(' ')}: ${error?.message ?? stderr.toString().trim()}`;
 }
 
-function must(args: readonly string[]): void {
-  const problem = run(args);
+function runIp(args: readonly string[]): void {
+  const problem = tryIp(args);
   if (problem !== undefined) throw new Error(problem);
 }

@@ -10,24 +10,24 @@ import { freePorts } from '../free_ports.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import type { LinkFault } from './link.ts';
 import { type Addresses, type Network, ProxyNetwork } from './network.ts';
-import { noteResource } from './resources.ts';
+import { recordResource } from './resources.ts';
 
 /** Multi-megabyte values and snapshots are sent in chunks of this size. */
 const MAX_PAYLOAD_BYTES = 64 * 1024;
-const SERVERS = 'nats';
+const NATS_ENDPOINT_NAME = 'nats';
 
 export class NatsNetwork implements Network {
   readonly kind = 'nats';
   readonly servers: readonly NatsServer[];
   readonly #proxies: ProxyNetwork;
   /** The proxies between the nodes and the NATS servers. */
-  readonly #toServers: ProxyNetwork;
+  readonly #natsProxies: ProxyNetwork;
   readonly #nodes: (() => string)[] = [];
   readonly #faults = new Map<string, LinkFault>();
 
   private constructor(proxies: ProxyNetwork, toServers: ProxyNetwork, servers: readonly NatsServer[]) {
     this.#proxies = proxies;
-    this.#toServers = toServers;
+    this.#natsProxies = toServers;
     this.servers = servers;
   }
 
@@ -42,21 +42,23 @@ export class NatsNetwork implements Network {
       const others = routes.filter((other) => other !== route).join(', ');
       const cluster = `cluster { name: chaos, listen: "${new URL(route).host}", no_advertise: true, routes: [${others}] }`;
       const config = `server_name: s${i + 1}\nmax_payload: ${MAX_PAYLOAD_BYTES}\n${count > 1 ? cluster : ''}`;
-      return new NatsServer(binary, config, (pid) => noteResource(directory, { kind: 'process', pid }));
+      return new NatsServer(binary, config, (pid) => recordResource(directory, { kind: 'process', pid }));
     });
     await Promise.all(servers.map((server) => server.start()));
     const proxies = await ProxyNetwork.open(random);
-    return new NatsNetwork(proxies, proxies.another(), servers);
+    return new NatsNetwork(proxies, proxies.createSibling(), servers);
   }
 
-  async place(slot: number, name: () => string): Promise<Addresses> {
+  async setUpNode(slot: number, name: () => string): Promise<Addresses> {
     this.#nodes.push(name);
-    const addresses = await this.#proxies.place(slot, name);
-    const doors = this.servers.map(({ address }) => this.#toServers.openFor(name, SERVERS, address));
+    const addresses = await this.#proxies.setUpNode(slot, name);
+    const doors = this.servers.map(({ address }) =>
+      this.#natsProxies.openProxy(name, NATS_ENDPOINT_NAME, address),
+    );
     return { ...addresses, nats: { servers: (await Promise.all(doors)).join(), name: `slot-${slot}` } };
   }
 
-  launcher(): readonly string[] {
+  commandPrefix(): readonly string[] {
     return [];
   }
 
@@ -71,33 +73,33 @@ export class NatsNetwork implements Network {
     const others = (node: string): string[] => nodes.filter((other) => other !== node);
     const allOut = isCut(others(from).map((other) => way(from, other)));
     const allIn = isCut(others(to).map((other) => way(other, to)));
-    this.#toServers.set(from, SERVERS, allOut ? fault : undefined);
-    this.#toServers.set(SERVERS, to, allIn ? fault : undefined);
+    this.#natsProxies.set(from, NATS_ENDPOINT_NAME, allOut ? fault : undefined);
+    this.#natsProxies.set(NATS_ENDPOINT_NAME, to, allIn ? fault : undefined);
   }
 
   overtake(from: string, to: string, lateMs: number): void {
     this.#proxies.overtake(from, to, lateMs);
-    this.#toServers.overtake(from, SERVERS, lateMs);
+    this.#natsProxies.overtake(from, NATS_ENDPOINT_NAME, lateMs);
   }
 
   heal(): void {
     this.#faults.clear();
     this.#proxies.heal();
-    this.#toServers.heal();
+    this.#natsProxies.heal();
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#proxies.close(), this.#toServers.close()]);
+    await Promise.all([this.#proxies.close(), this.#natsProxies.close()]);
     await Promise.all(this.servers.map((server) => server.stop()));
   }
 
   /** The kilobytes that nodes have sent to peers or clients through NATS. */
-  get passedKilobytes(): number {
-    return Math.round(this.#toServers.links.counts.bytesPassed / 1000);
+  get forwardedKilobytes(): number {
+    return Math.round(this.#natsProxies.links.counts.bytesPassed / 1000);
   }
 
   report(): string {
-    const servers = `${this.servers.length} NATS servers: ${this.#toServers.report()}`;
+    const servers = `${this.servers.length} NATS servers: ${this.#natsProxies.report()}`;
     return `${this.#proxies.report()}; ${servers}`;
   }
 }

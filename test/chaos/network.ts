@@ -25,9 +25,9 @@ export interface Network {
   /** The network type, as shown in the round's report. */
   readonly kind: 'proxy' | 'namespaces' | 'nats';
   /** Sets up networking for the node in `slot` and returns its addresses. */
-  place(slot: number, name: () => string): Promise<Addresses>;
+  setUpNode(slot: number, name: () => string): Promise<Addresses>;
   /** Returns the command prefix for starting the node in `slot`. */
-  launcher(slot: number): readonly string[];
+  commandPrefix(slot: number): readonly string[];
   /** Sets or clears the fault on the link from `from` to `to`. */
   set(from: string, to: string, fault: LinkFault | undefined): void;
   /** Breaks connections so that data on new connections overtakes the data in flight. */
@@ -56,17 +56,17 @@ export class ProxyNetwork implements Network {
   }
 
   static async open(random: () => number): Promise<ProxyNetwork> {
-    return new ProxyNetwork(await ownLoopback(), random);
+    return new ProxyNetwork(await uniqueLoopback(), random);
   }
 
   /** Creates a second proxy network on the same host, with separate faults and counters. */
-  another(): ProxyNetwork {
+  createSibling(): ProxyNetwork {
     const other = new ProxyNetwork(this.#host, this.#random);
     other.#nextPort = FIRST_PORT + 1_000;
     return other;
   }
 
-  async place(_slot: number, name: () => string): Promise<Addresses> {
+  async setUpNode(_slot: number, name: () => string): Promise<Addresses> {
     const host = this.#host;
     const [client, peer, clientDoor, peerDoor] = (await this.#ports()) as [number, number, number, number];
     await this.links.open({ name, target: `${host}:${client}`, host, port: clientDoor, nameOf: clientName });
@@ -84,13 +84,13 @@ export class ProxyNetwork implements Network {
   }
 
   /** Opens a proxy from one node to a third-party server. Returns the address that the node must dial. */
-  async openFor(dialer: () => string, name: string, target: string): Promise<string> {
+  async openProxy(dialer: () => string, name: string, target: string): Promise<string> {
     const [port = 0] = await this.#ports();
     await this.links.open({ name: () => name, target, host: this.#host, port, dialer });
     return `${this.#host}:${port}`;
   }
 
-  launcher(): readonly string[] {
+  commandPrefix(): readonly string[] {
     return [];
   }
 
@@ -127,7 +127,7 @@ export class ProxyNetwork implements Network {
  * Returns a loopback address unique to this process, so that no other test takes a node's ports while it is
  * down. Falls back to 127.0.0.1.
  */
-async function ownLoopback(): Promise<string> {
+async function uniqueLoopback(): Promise<string> {
   const { pid } = process;
   const host = `127.${64 + ((pid >>> 16) & 63)}.${(pid >>> 8) & 255}.${pid & 255}`;
   const server = createServer();

@@ -6,20 +6,24 @@ import { type TestCertificates, testCertificates } from '../certificates.ts';
 import type { Addresses } from './network.ts';
 
 export class PeerCertificates {
-  readonly #made: TestCertificates = testCertificates();
+  readonly #certificates: TestCertificates = testCertificates();
 
   constructor() {
-    process.on('exit', () => this.#made.remove());
+    process.on('exit', () => this.#certificates.remove());
   }
 
   /** Issues a certificate for a node and returns its TLS settings as environment variables. */
   environment(slot: number, { peerAdvertise }: Addresses): NodeJS.ProcessEnv {
     const host = peerAdvertise.slice(0, peerAdvertise.lastIndexOf(':'));
-    const made = this.#made.issue(`slot-${slot}`, { usage: 'node', hosts: [host], uris: ['kvorum://main'] });
+    const made = this.#certificates.issue(`slot-${slot}`, {
+      usage: 'node',
+      hosts: [host],
+      uris: ['kvorum://main'],
+    });
     return {
       KVORUM_PEER_TLS_CERT_FILE: made.certificate,
       KVORUM_PEER_TLS_KEY_FILE: made.key,
-      KVORUM_PEER_TLS_TRUSTED_CA_FILE: this.#made.ca.certificate,
+      KVORUM_PEER_TLS_TRUSTED_CA_FILE: this.#certificates.ca.certificate,
     };
   }
 }

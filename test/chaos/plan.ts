@@ -60,10 +60,10 @@ export type Fault =
   /** Kills a NATS server with SIGKILL, then restarts it. */
   | { readonly kind: 'killServer'; readonly server: number }
   /** Changes the peer address of every member while the workload runs. */
-  | { readonly kind: 'moveWay'; readonly to: PeerWays };
+  | { readonly kind: 'moveWay'; readonly to: PeerTransports };
 
 /** The transports listed in the members' peer addresses. */
-export type PeerWays = 'tcp' | 'nats' | 'natsAndTcp';
+export type PeerTransports = 'tcp' | 'nats' | 'natsAndTcp';
 
 export type Step = Fault & { readonly atMs: number; readonly forMs: number };
 
@@ -95,10 +95,10 @@ export interface PlanOptions {
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const MOST_MEMBERSHIP_STEPS = 4;
+const MAX_MEMBERSHIP_STEPS = 4;
 
 /** Fault kinds and their selection weights. */
-const KINDS: readonly (readonly [Fault['kind'], number])[] = [
+const FAULT_WEIGHTS: readonly (readonly [Fault['kind'], number])[] = [
   ['kill', 14],
   ['killAll', 3],
   ['restart', 6],
@@ -117,7 +117,7 @@ const KINDS: readonly (readonly [Fault['kind'], number])[] = [
 ];
 
 /** Additional fault kinds for the NATS network. */
-const SERVER_KINDS: typeof KINDS = [
+const NATS_FAULT_WEIGHTS: typeof FAULT_WEIGHTS = [
   ['killServer', 12],
   ['moveWay', 16],
 ];
@@ -128,7 +128,7 @@ export function drawPlan(options: PlanOptions): Plan {
   const faultsMs = options.seconds * 1000;
   const network = options.network ?? (options.seed % 4 === 3 ? 'namespaces' : 'proxy');
   const config = drawConfig(random);
-  const possible = network === 'nats' ? [...KINDS, ...SERVER_KINDS] : KINDS;
+  const possible = network === 'nats' ? [...FAULT_WEIGHTS, ...NATS_FAULT_WEIGHTS] : FAULT_WEIGHTS;
   const kinds = possible.filter(([kind]) => options.faults?.includes(kind) ?? true);
   // Vary the gap between faults, so that only some rounds let the cluster recover.
   const pace = random.pick([0.6, 1, 2]);
@@ -139,8 +139,8 @@ export function drawPlan(options: PlanOptions): Plan {
     const membership = fault.kind === 'addNode' || fault.kind === 'removeNode';
     // Advance time even for a skipped step, so that a plan with only membership faults terminates.
     atMs += 50;
-    if (membership && ++membershipSteps > MOST_MEMBERSHIP_STEPS) continue;
-    steps.push({ ...fault, atMs, forMs: Math.min(drawLengthMs(random, fault), faultsMs - atMs) });
+    if (membership && ++membershipSteps > MAX_MEMBERSHIP_STEPS) continue;
+    steps.push({ ...fault, atMs, forMs: Math.min(drawDurationMs(random, fault), faultsMs - atMs) });
     // A short gap makes faults overlap.
     atMs += random.chance(0.35) ? random.below(300) : Math.round((400 + random.below(2500)) * pace);
   }
@@ -178,9 +178,9 @@ function drawConfig(random: SeededRandom): ConfigInput {
   };
 }
 
-type Kinds = typeof KINDS;
+type FaultWeights = typeof FAULT_WEIGHTS;
 
-function drawFault(random: SeededRandom, nodes: number, kinds: Kinds): Fault {
+function drawFault(random: SeededRandom, nodes: number, kinds: FaultWeights): Fault {
   const target = (): Target => (random.chance(0.4) ? 'leader' : 1 + random.below(nodes + 1));
   const ways = (): 'in' | 'out' | 'both' => random.pick(['in', 'out', 'both', 'both']);
   const kind = drawKind(random, kinds);
@@ -195,19 +195,19 @@ function drawFault(random: SeededRandom, nodes: number, kinds: Kinds): Fault {
     case 'addNode':
       return { kind };
     case 'isolate':
-      return { kind, node: target(), how: drawHow(random), ways: ways() };
+      return { kind, node: target(), how: drawLinkFault(random), ways: ways() };
     case 'split':
-      return { kind, mask: 1 + random.below(2 ** nodes - 2), how: drawHow(random) };
+      return { kind, mask: 1 + random.below(2 ** nodes - 2), how: drawLinkFault(random) };
     case 'pair':
       return {
         kind,
         a: target(),
         b: 1 + random.below(nodes + 1),
-        how: drawHow(random),
+        how: drawLinkFault(random),
         oneWay: random.chance(0.5),
       };
     case 'everywhere':
-      return { kind, how: drawSlowness(random) };
+      return { kind, how: drawSlowLinkFault(random) };
     case 'overtake':
       return { kind, node: target(), lateMs: 20 + random.below(1500) };
     case 'clients':
@@ -215,7 +215,7 @@ function drawFault(random: SeededRandom, nodes: number, kinds: Kinds): Fault {
         kind,
         client: random.chance(0.3) ? 0 : 1 + random.below(6),
         node: target(),
-        how: random.chance(0.3) ? drawSlowness(random) : drawHow(random),
+        how: random.chance(0.3) ? drawSlowLinkFault(random) : drawLinkFault(random),
         ways: ways(),
       };
     case 'fullDisk':
@@ -233,7 +233,7 @@ function drawFault(random: SeededRandom, nodes: number, kinds: Kinds): Fault {
   }
 }
 
-function drawKind(random: SeededRandom, kinds: Kinds): Fault['kind'] {
+function drawKind(random: SeededRandom, kinds: FaultWeights): Fault['kind'] {
   let dice = random.next() * kinds.reduce((sum, [, weight]) => sum + weight, 0);
   for (const [kind, weight] of kinds) {
     dice -= weight;
@@ -242,17 +242,17 @@ function drawKind(random: SeededRandom, kinds: Kinds): Fault['kind'] {
   return 'kill';
 }
 
-export const FAULT_KINDS: readonly string[] = [...KINDS, ...SERVER_KINDS].map(([kind]) => kind);
+export const FAULT_KINDS: readonly string[] = [...FAULT_WEIGHTS, ...NATS_FAULT_WEIGHTS].map(([kind]) => kind);
 
-function drawHow(random: SeededRandom): LinkFault {
+function drawLinkFault(random: SeededRandom): LinkFault {
   const dice = random.next();
   if (dice < 0.3) return { kind: 'cut' };
   if (dice < 0.65) return { kind: 'silent' };
   if (dice < 0.85) return { kind: 'held' };
-  return drawSlowness(random);
+  return drawSlowLinkFault(random);
 }
 
-function drawSlowness(random: SeededRandom): LinkFault {
+function drawSlowLinkFault(random: SeededRandom): LinkFault {
   if (random.chance(0.7)) {
     const delayMs = random.pick([5, 30, 100, 400]);
     return { kind: 'delayed', delayMs, jitterMs: delayMs };
@@ -260,7 +260,7 @@ function drawSlowness(random: SeededRandom): LinkFault {
   return { kind: 'throttled', bytesPerSecond: random.pick([20_000, 100_000, 500_000]) };
 }
 
-function drawLengthMs(random: SeededRandom, fault: Fault): number {
+function drawDurationMs(random: SeededRandom, fault: Fault): number {
   switch (fault.kind) {
     case 'moveLeader':
     case 'addNode':
@@ -281,7 +281,7 @@ function drawLengthMs(random: SeededRandom, fault: Fault): number {
 }
 
 /** Formats a step as one line. */
-export function shownStep(step: Step): string {
+export function formatStep(step: Step): string {
   const { kind, atMs, forMs, ...facts } = step;
   const shown = Object.entries(facts).map(
     ([name, value]) => `${name}=${typeof value === 'object' ? JSON.stringify(value) : value}`,

@@ -21,22 +21,22 @@ import type {
 } from '../../src/wire/messages/messages.ts';
 
 /** The protocol-level details of one store call. */
-export interface Beneath {
+export interface CallTrace {
   revision: number;
   readonly writeIds: string[];
 }
 
-const FIRST_GREETING_LIMIT_MS = 20_000;
+const CONNECT_TIMEOUT_MS = 20_000;
 
 export class RecordedStore {
   readonly store: Store;
   readonly channel: Channel;
-  readonly #watched: WatchedChannel;
+  readonly #tracingChannel: TracingChannel;
 
-  private constructor(store: Store, channel: WatchedChannel) {
+  private constructor(store: Store, channel: TracingChannel) {
     this.store = store;
     this.channel = channel;
-    this.#watched = channel;
+    this.#tracingChannel = channel;
   }
 
   static async connect(
@@ -47,8 +47,8 @@ export class RecordedStore {
     const ports = realPorts();
     const cluster = new ClusterClient({ endpoints, ports, timeoutMs, name });
     try {
-      const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + FIRST_GREETING_LIMIT_MS);
-      const channel = new WatchedChannel(new TcpChannel(cluster));
+      const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + CONNECT_TIMEOUT_MS);
+      const channel = new TracingChannel(new TcpChannel(cluster));
       const { maxSessionResults } = limits;
       return new RecordedStore(
         createStore({ channel, limits, ports, maxSessionResults, timeoutMs }),
@@ -64,35 +64,35 @@ export class RecordedStore {
    * Runs one store call and records its details. Calls must not overlap, or the details are attributed to the
    * wrong call.
    */
-  async call<T>(run: (store: Store, beneath: Beneath) => Promise<T>): Promise<T> {
-    const beneath: Beneath = { revision: 0, writeIds: [] };
-    this.#watched.beneath = beneath;
-    return run(this.store, beneath);
+  async call<T>(run: (store: Store, trace: CallTrace) => Promise<T>): Promise<T> {
+    const trace: CallTrace = { revision: 0, writeIds: [] };
+    this.#tracingChannel.trace = trace;
+    return run(this.store, trace);
   }
 }
 
-class WatchedChannel implements Channel {
+class TracingChannel implements Channel {
   readonly needsSession = true;
   readonly #channel: TcpChannel;
-  beneath: Beneath = { revision: 0, writeIds: [] };
+  trace: CallTrace = { revision: 0, writeIds: [] };
 
   constructor(channel: TcpChannel) {
     this.#channel = channel;
   }
 
   async write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
-    const { beneath } = this;
+    const { trace } = this;
     const decoded = decodeCommand(command);
-    if ('id' in decoded) beneath.writeIds.push(`${decoded.id.session}/${decoded.id.sequence}`);
+    if ('id' in decoded) trace.writeIds.push(`${decoded.id.session}/${decoded.id.sequence}`);
     const result = await this.#channel.write(command, options);
-    if ('revision' in result) beneath.revision = result.revision;
+    if ('revision' in result) trace.revision = result.revision;
     return result;
   }
 
   async get(request: GetRequest, options: ChannelOptions): Promise<GetResponse> {
-    const { beneath } = this;
+    const { trace } = this;
     const response = await this.#channel.get(request, options);
-    beneath.revision = response.revision;
+    trace.revision = response.revision;
     return response;
   }
 

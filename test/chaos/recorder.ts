@@ -10,35 +10,35 @@ import type { KeyEntry } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
 import type { EntrySeen, OperationRecord, WatcherRecord } from '../../src/history/events/observations.ts';
 
-type Asked = Pick<OperationRecord, 'client' | 'kind'> &
+type Invocation = Pick<OperationRecord, 'client' | 'kind'> &
   Partial<
     Pick<OperationRecord, 'compares' | 'steps' | 'elseSteps' | 'level' | 'atRevision' | 'seenRevision'>
   >;
-type Told = Pick<OperationRecord, 'revision' | 'results'> & Partial<Pick<OperationRecord, 'succeeded'>>;
+type Completion = Pick<OperationRecord, 'revision' | 'results'> & Partial<Pick<OperationRecord, 'succeeded'>>;
 
 /** Error codes that injected faults can cause. They do not indicate a bug. */
-const PASSING = new Set(['CANCELLED', 'CLOSED', 'SESSION_EXPIRED', 'COMPACTED', 'FUTURE_REVISION']);
+const EXPECTED_CODES = new Set(['CANCELLED', 'CLOSED', 'SESSION_EXPIRED', 'COMPACTED', 'FUTURE_REVISION']);
 
 export class Recorder {
   readonly operations: OperationRecord[] = [];
   readonly watchers: WatcherRecord[] = [];
   readonly failures: string[] = [];
   /** Wall time minus monotonic time at the start of the round. */
-  readonly #wallMs = Date.now() - performance.now();
-  #values = 0;
+  readonly #wallOffsetMs = Date.now() - performance.now();
+  #valueCount = 0;
 
   /** Returns monotonic milliseconds, anchored to wall time at the start of the round. */
   now(): number {
-    return this.#wallMs + performance.now();
+    return this.#wallOffsetMs + performance.now();
   }
 
   /** Returns a unique value padded to `sizeBytes`. */
   value(sizeBytes: number): { readonly name: string; readonly text: string } {
-    const text = `v${++this.#values}/${sizeBytes}/`;
+    const text = `v${++this.#valueCount}/${sizeBytes}/`;
     return { name: text, text: text.padEnd(sizeBytes, '.') };
   }
 
-  begin(asked: Asked): OperationRecord {
+  begin(asked: Invocation): OperationRecord {
     const operation: OperationRecord = {
       id: this.operations.length,
       invokedMs: this.now(),
@@ -61,7 +61,7 @@ export class Recorder {
     return operation;
   }
 
-  ok(operation: OperationRecord, told: Told): void {
+  ok(operation: OperationRecord, told: Completion): void {
     operation.settledMs = this.now();
     operation.outcome = 'ok';
     operation.revision = told.revision;
@@ -80,7 +80,7 @@ export class Recorder {
     }
     operation.errorCode = error.code;
     operation.outcome = error.maybeApplied ? 'info' : 'fail';
-    if (!error.retryable && !PASSING.has(error.code))
+    if (!error.retryable && !EXPECTED_CODES.has(error.code))
       this.failures.push(
         `${operation.client}: ${operation.kind} failed with ${error.code}: ${error.message}`,
       );

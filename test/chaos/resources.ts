@@ -18,15 +18,16 @@ export type Resource =
 
 const FILE = 'resources.jsonl';
 
-export function noteResource(directory: string, resource: Resource): void {
+export function recordResource(directory: string, resource: Resource): void {
   appendFileSync(join(directory, FILE), `${JSON.stringify(resource)}\n`);
 }
 
 /** Releases the resources of a round. Also deletes its files if `removeDirectory` is set. Idempotent. */
-export function giveBack(directory: string, removeDirectory: boolean): void {
-  const resources = notedResources(directory);
+export function releaseResources(directory: string, removeDirectory: boolean): void {
+  const resources = readResources(directory);
   for (const resource of resources) {
-    if (resource.kind === 'process' && belongs(resource.pid, directory)) signal(resource.pid, 'SIGKILL');
+    if (resource.kind === 'process' && belongsToRound(resource.pid, directory))
+      signal(resource.pid, 'SIGKILL');
   }
   for (const resource of resources) {
     // Unmount lazily (-l), because a dying process may still hold the mount.
@@ -37,7 +38,7 @@ export function giveBack(directory: string, removeDirectory: boolean): void {
   if (removeDirectory) rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
 }
 
-function notedResources(directory: string): Resource[] {
+function readResources(directory: string): Resource[] {
   let text: string;
   try {
     text = readFileSync(join(directory, FILE), 'utf8');
@@ -52,7 +53,7 @@ function notedResources(directory: string): Resource[] {
   return resources.reverse();
 }
 
-function belongs(pid: number, directory: string): boolean {
+function belongsToRound(pid: number, directory: string): boolean {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(directory);
   } catch {

@@ -14,7 +14,7 @@ import { Workload } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { Faults } from './faults.ts';
 import { historyLines, transactionLines } from './history_file.ts';
-import { HISTORY_FILES, judge, judgeHistories } from './judge.ts';
+import { checkHistories, checkRound, HISTORY_FILES } from './judge.ts';
 import { NamespaceNetwork, namespaceProblem } from './namespaces.ts';
 import { NatsNetwork } from './nats_network.ts';
 import { type Network, ProxyNetwork } from './network.ts';
@@ -23,12 +23,12 @@ import type { Plan } from './plan.ts';
 import { Recorder } from './recorder.ts';
 import {
   checkDirectories,
-  clientsLive,
-  expired,
   type SettledState,
-  sameState,
   settledMembers,
-  watchersReach,
+  waitForClientProgress,
+  waitForConvergence,
+  waitForExpiry,
+  waitForWatchers,
 } from './settle.ts';
 import { smallDiskProblem } from './small_disk.ts';
 import { Watchers } from './watchers.ts';
@@ -50,7 +50,7 @@ export interface RoundResult {
 export const NOTES_FILE = 'notes.txt';
 
 /** The maximum duration of a round beyond its fault phase. */
-export const AFTERMATH_LIMIT_MS = 240_000;
+export const SETTLE_TIMEOUT_MS = 240_000;
 
 export async function runRound(plan: Plan, directory: string): Promise<RoundResult> {
   mkdirSync(directory, { recursive: true });
@@ -59,7 +59,7 @@ export async function runRound(plan: Plan, directory: string): Promise<RoundResu
     await round.run();
   } catch (error) {
     round.failures.push(error instanceof Error ? (error.stack ?? error.message) : String(error));
-    await round.takeDown();
+    await round.logNodeStatuses();
   }
   await round.close();
   return round.result();
@@ -70,7 +70,7 @@ class Round {
   readonly #skipped: string[] = [];
   readonly #plan: Plan;
   readonly #directory: string;
-  readonly #beganMs = performance.now();
+  readonly #startMs = performance.now();
   readonly #recorder = new Recorder();
   readonly #random: SeededRandom;
   readonly #notes: string[] = [];
@@ -106,19 +106,19 @@ class Round {
     this.#note('heal');
     network.heal();
     await cluster.heal();
-    await clientsLive(workload);
+    await waitForClientProgress(workload);
     const members = await settledMembers(cluster);
     await workload.stop();
     await workload.readAll();
-    watchers.hurry();
-    await expired(cluster, members);
+    watchers.disableDelays();
+    await waitForExpiry(cluster, members);
     this.#note('at rest');
-    const settled = await sameState(cluster, members);
-    await watchersReach(watchers, settled.toRevision);
+    const settled = await waitForConvergence(cluster, members);
+    await waitForWatchers(watchers, settled.toRevision);
     await watchers.stop();
-    this.#judge(settled, cluster);
+    this.#verify(settled, cluster);
     this.#writeHistories();
-    this.failures.push(...(await judgeHistories(this.#directory)));
+    this.failures.push(...(await checkHistories(this.#directory)));
     this.#note('judged');
     await workload.close();
     await watchers.close();
@@ -163,20 +163,20 @@ class Round {
     return ProxyNetwork.open(this.#random.next);
   }
 
-  #judge(settled: SettledState, { shifts }: Cluster): void {
+  #verify(settled: SettledState, { shifts }: Cluster): void {
     const { operations, watchers } = this.#recorder;
     const nameOf = (value: string): string => this.#recorder.name(value);
-    this.failures.push(...judge({ operations, watchers, settled, shifts, nameOf }));
+    this.failures.push(...checkRound({ operations, watchers, settled, shifts, nameOf }));
   }
 
   #note(text: string): void {
-    const line = `${String(Math.round(performance.now() - this.#beganMs)).padStart(6)} ms  ${text}`;
+    const line = `${String(Math.round(performance.now() - this.#startMs)).padStart(6)} ms  ${text}`;
     this.#notes.push(line);
     writeFileSync(join(this.#directory, NOTES_FILE), `${line}\n`, { flag: 'a' });
   }
 
   /** Logs the status of every node after a failure. */
-  async takeDown(): Promise<void> {
+  async logNodeStatuses(): Promise<void> {
     for (const member of this.#cluster?.members ?? []) {
       const status = await this.#cluster
         ?.status(member)
@@ -198,7 +198,7 @@ class Round {
     if (this.#network !== undefined) this.#note(this.#network.report());
     await this.#network?.close();
     this.failures.push(...this.#recorder.failures, ...(this.#cluster?.failures ?? []));
-    this.#keepFiles();
+    this.#saveArtifacts();
   }
 
   #writeHistories(): void {
@@ -217,7 +217,7 @@ class Round {
   }
 
   /** Saves the files needed to debug the round or check it again. */
-  #keepFiles(): void {
+  #saveArtifacts(): void {
     const { operations, watchers } = this.#recorder;
     const file = (name: string): string => join(this.#directory, name);
     writeFileSync(file('plan.json'), JSON.stringify(this.#plan, undefined, 1));
@@ -237,10 +237,10 @@ class Round {
     }
   }
 
-  get #shownNetwork(): string {
+  get #networkLabel(): string {
     const network = this.#network;
     if (!(network instanceof NatsNetwork)) return network?.kind ?? 'none';
-    return `nats (${network.passedKilobytes} kB over ${network.servers.length} servers)`;
+    return `nats (${network.forwardedKilobytes} kB over ${network.servers.length} servers)`;
   }
 
   result(): RoundResult {
@@ -248,7 +248,7 @@ class Round {
     return {
       seed: this.#plan.seed,
       nodes: this.#plan.nodes,
-      network: this.#shownNetwork,
+      network: this.#networkLabel,
       failures: this.failures,
       skipped: this.#skipped,
       operations: operations.length,
@@ -259,7 +259,7 @@ class Round {
       ),
       faults: Object.fromEntries(this.#faults?.counts ?? []),
       maxRssBytes: Math.max(0, ...(this.#cluster?.members ?? []).map(({ maxRssBytes }) => maxRssBytes)),
-      seconds: (performance.now() - this.#beganMs) / 1000,
+      seconds: (performance.now() - this.#startMs) / 1000,
     };
   }
 }

@@ -6,27 +6,27 @@ import { Command } from '../end_to_end/processes.ts';
 import { eventually } from '../waiting.ts';
 import { MAX_TTL_MS, type Workload } from './clients.ts';
 import type { Cluster, Member } from './cluster.ts';
-import type { HeldEntry, HeldEvent } from './direct_node.ts';
+import type { StoredEntry, StoredEvent } from './direct_node.ts';
 import type { Watchers } from './watchers.ts';
 
 /**
  * Time allowed after healing for every client to make progress and every node to catch up with the leader.
  */
-const LIVENESS_LIMIT_MS = 45_000;
-const CHECK_LIMIT_MS = 90_000;
+const LIVENESS_TIMEOUT_MS = 45_000;
+const CHECK_TIMEOUT_MS = 90_000;
 /**
  * Time allowed for all TTL keys to expire: the maximum TTL, two election timeouts and slack for a loaded
  * machine.
  */
-const EXPIRY_LIMIT_MS = MAX_TTL_MS + 20_000;
+const EXPIRY_TIMEOUT_MS = MAX_TTL_MS + 20_000;
 
 /** Waits until every client completes another successful call. */
-export async function clientsLive(workload: Workload): Promise<void> {
+export async function waitForClientProgress(workload: Workload): Promise<void> {
   const before = [...workload.successes];
   await eventually(
     'every client to get something done after the heal',
     () => (workload.successes.every((count, client) => count > before[client]!) ? true : undefined),
-    LIVENESS_LIMIT_MS,
+    LIVENESS_TIMEOUT_MS,
   );
 }
 
@@ -51,7 +51,7 @@ export async function settledMembers(cluster: Cluster): Promise<Member[]> {
       }
       return inside;
     },
-    LIVENESS_LIMIT_MS,
+    LIVENESS_TIMEOUT_MS,
   );
 }
 
@@ -59,11 +59,14 @@ export async function settledMembers(cluster: Cluster): Promise<Member[]> {
 export interface SettledState {
   readonly fromRevision: number;
   readonly toRevision: number;
-  readonly events: readonly HeldEvent[];
-  readonly entries: readonly HeldEntry[];
+  readonly events: readonly StoredEvent[];
+  readonly entries: readonly StoredEntry[];
 }
 
-export async function sameState(cluster: Cluster, members: readonly Member[]): Promise<SettledState> {
+export async function waitForConvergence(
+  cluster: Cluster,
+  members: readonly Member[],
+): Promise<SettledState> {
   const statuses = await eventually(
     'all nodes to be equally far and healthy',
     async () => {
@@ -85,13 +88,13 @@ export async function sameState(cluster: Cluster, members: readonly Member[]): P
         throw new Error(JSON.stringify(told));
       return all;
     },
-    LIVENESS_LIMIT_MS,
+    LIVENESS_TIMEOUT_MS,
   );
   const toRevision = statuses[0]!.revision;
   const fromRevision = Math.max(...statuses.map(({ compactRevision }) => compactRevision)) + 1;
   const states = await Promise.all(
     members.map((member) =>
-      cluster.direct(member, async (node) => ({
+      cluster.withDirectNode(member, async (node) => ({
         id: member.id,
         entries: await node.entries(toRevision),
         events: await node.events(fromRevision, toRevision),
@@ -117,13 +120,13 @@ function assertSame(what: string, one: readonly object[], other: readonly object
  * Waits until all TTL keys have expired on every node. If a clock was shifted forward, keys whose expiry time
  * is still in the future are exempt.
  */
-export async function expired(cluster: Cluster, members: readonly Member[]): Promise<void> {
+export async function waitForExpiry(cluster: Cluster, members: readonly Member[]): Promise<void> {
   await eventually(
     'every key with a time to live to be gone',
     async () => {
       for (const member of members) {
         const { revision } = await cluster.status(member);
-        const left = await cluster.direct(member, (node) => node.entries(revision));
+        const left = await cluster.withDirectNode(member, (node) => node.entries(revision));
         const wasAhead = cluster.shifts.some(({ offsetMs }) => offsetMs > 0);
         const timed = left.filter(
           ({ expiresAtMs }) => expiresAtMs !== 0 && !(wasAhead && expiresAtMs > Date.now()),
@@ -133,18 +136,18 @@ export async function expired(cluster: Cluster, members: readonly Member[]): Pro
       }
       return true;
     },
-    EXPIRY_LIMIT_MS,
+    EXPIRY_TIMEOUT_MS,
   );
 }
 
-export async function watchersReach(watchers: Watchers, revision: number): Promise<void> {
+export async function waitForWatchers(watchers: Watchers, revision: number): Promise<void> {
   await eventually(
     `the watchers to reach revision ${revision}`,
     () => {
       if (watchers.haveReached(revision)) return true;
       throw new Error(`they are at ${watchers.latest.join(', ')}`);
     },
-    LIVENESS_LIMIT_MS,
+    LIVENESS_TIMEOUT_MS,
   );
 }
 
@@ -155,14 +158,14 @@ export async function watchersReach(watchers: Watchers, revision: number): Promi
 export async function checkDirectories(cluster: Cluster): Promise<string[]> {
   const reports = await Promise.all(
     cluster.members
-      .filter(({ lives }) => lives > 0)
+      .filter(({ startCount }) => startCount > 0)
       .map(async (member) => {
         const command = new Command(['check', member.dataDirectory]);
-        const timer = setTimeout(() => command.child.kill('SIGKILL'), CHECK_LIMIT_MS);
+        const timer = setTimeout(() => command.child.kill('SIGKILL'), CHECK_TIMEOUT_MS);
         const { status, stdout, stderr } = await command.ended;
         clearTimeout(timer);
         if (status === 0) return [];
-        const found = status === null ? `not checked within ${CHECK_LIMIT_MS} ms` : 'not sound';
+        const found = status === null ? `not checked within ${CHECK_TIMEOUT_MS} ms` : 'not sound';
         return [`the directory of node ${member.id} is ${found}: ${stdout}${stderr}`];
       }),
   );

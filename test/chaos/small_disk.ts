@@ -6,11 +6,11 @@ import { spawnSync } from 'node:child_process';
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmdirSync, rmSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { noteResource } from './resources.ts';
+import { recordResource } from './resources.ts';
 
 const MIB = 1024 * 1024;
 export const SMALL_DISK_BYTES = 160 * MIB;
-const BALLAST = 'ballast';
+const FILLER_FILE = 'ballast';
 
 /** Returns the reason why a tmpfs cannot be mounted, or undefined if it can. */
 export function smallDiskProblem(): string | undefined {
@@ -24,14 +24,14 @@ export function smallDiskProblem(): string | undefined {
 
 export function mountSmallDisk(roundDirectory: string, path: string): void {
   mkdirSync(path, { recursive: true });
-  noteResource(roundDirectory, { kind: 'mount', path });
+  recordResource(roundDirectory, { kind: 'mount', path });
   const mounted = spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${SMALL_DISK_BYTES}`, 'kvorum-chaos', path]);
   if (mounted.status !== 0) throw new Error(`mount: ${mounted.stderr}`);
 }
 
 /** Fills all free space and returns the number of bytes written. */
 export function fillDisk(path: string): number {
-  const file = openSync(join(path, BALLAST), 'w');
+  const file = openSync(join(path, FILLER_FILE), 'w');
   let filledBytes = 0;
   try {
     for (let sizeBytes = MIB; sizeBytes >= 4096; ) {
@@ -51,6 +51,6 @@ export function fillDisk(path: string): number {
   return filledBytes;
 }
 
-export function makeRoom(path: string): void {
-  rmSync(join(path, BALLAST), { force: true });
+export function freeDiskSpace(path: string): void {
+  rmSync(join(path, FILLER_FILE), { force: true });
 }

@@ -13,7 +13,7 @@ import { RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';
 
 const TIMEOUT_MS = 2_000;
-const SLOW_MS = 120;
+const SLOW_READ_DELAY_MS = 120;
 /** Prefixes assigned to the watchers in turn. The empty prefix covers the whole user key space. */
 const PREFIXES = ['', 'r/', ''] as const;
 
@@ -22,7 +22,7 @@ export class Watchers {
   readonly #stop = new AbortController();
   readonly #stores: RecordedStore[] = [];
   readonly #latest: number[] = [];
-  #hurried = false;
+  #delaysDisabled = false;
   #done: Promise<unknown> = Promise.resolve();
 
   constructor(recorder: Recorder) {
@@ -46,8 +46,8 @@ export class Watchers {
   }
 
   /** Makes the slow watchers read at full speed. */
-  hurry(): void {
-    this.#hurried = true;
+  disableDelays(): void {
+    this.#delaysDisabled = true;
   }
 
   /** Stops all watches. Rejects if one of them failed earlier. */
@@ -69,7 +69,7 @@ export class Watchers {
       const record: WatcherRecord = {
         name: `watcher-${number + 1}/${fromRevision}`,
         start: prefix,
-        end: prefix === '' ? undefined : after(prefix),
+        end: prefix === '' ? undefined : prefixEnd(prefix),
         fromRevision,
         openedMs: this.#recorder.now(),
         seenRevision: 0,
@@ -85,8 +85,13 @@ export class Watchers {
   /** Watches until stopped. Returns the compacted revision if compaction ended the watch. */
   async #watch(number: number, record: WatcherRecord, slow: boolean): Promise<number> {
     const { signal } = this.#stop;
-    const end = record.end === undefined ? Uint8Array.of(2) : stored(record.end);
-    const request = { start: stored(record.start), end, fromRevision: record.fromRevision, prevKv: false };
+    const end = record.end === undefined ? Uint8Array.of(2) : toStoredKey(record.end);
+    const request = {
+      start: toStoredKey(record.start),
+      end,
+      fromRevision: record.fromRevision,
+      prevKv: false,
+    };
     const atMs = (): number => this.#recorder.now();
     try {
       for await (const { revision, events } of this.#stores[number]!.channel.watch(request, {
@@ -103,7 +108,7 @@ export class Watchers {
         }));
         record.batches.push({ atMs: atMs(), revision, events: seen });
         this.#latest[number] = revision;
-        if (slow && !this.#hurried && !signal.aborted) await sleep(SLOW_MS * Math.random());
+        if (slow && !this.#delaysDisabled && !signal.aborted) await sleep(SLOW_READ_DELAY_MS * Math.random());
       }
       record.ended = {
         atMs: atMs(),
@@ -126,11 +131,11 @@ export class Watchers {
   }
 }
 
-function stored(key: string): Uint8Array {
+function toStoredKey(key: string): Uint8Array {
   return Buffer.from(`\x01${key}`);
 }
 
 /** Returns the first key after all keys with the given ASCII prefix. */
-function after(prefix: string): string {
+function prefixEnd(prefix: string): string {
   return prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
 }

@@ -5,8 +5,8 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import {
   Command,
-  type Ended,
   kvorum,
+  type ProcessResult,
   type ServedNode,
   serve,
   temporaryDirectory,
@@ -17,7 +17,7 @@ import { eventually } from '../waiting.ts';
 
 let node: ServedNode;
 
-function run(args: string[], env: Record<string, string> = {}, input = ''): Promise<Ended> {
+function run(args: string[], env: Record<string, string> = {}, input = ''): Promise<ProcessResult> {
   return kvorum(args, { input, env: { KVORUM_ENDPOINTS: node.endpoint, ...env } });
 }
 
@@ -27,7 +27,7 @@ async function succeeds(args: string[], env: Record<string, string> = {}, input 
   return stdout;
 }
 
-async function refused(args: string[], code: string, env: Record<string, string> = {}): Promise<void> {
+async function assertRejected(args: string[], code: string, env: Record<string, string> = {}): Promise<void> {
   const { status, stderr } = await run(args, env);
   assert.is(status, 1, `kvorum ${args.join(' ')}`);
   assert.match(stderr, `[${code}]`);
@@ -43,8 +43,8 @@ test.after(async () => {
 });
 
 test('users and roles are made, shown, used and taken away', async () => {
-  await refused(['auth', 'enable'], 'ROOT_USER_NOT_FOUND');
-  await refused(['user', 'add', 'root'], 'INVALID_ARGUMENT');
+  await assertRejected(['auth', 'enable'], 'ROOT_USER_NOT_FOUND');
+  await assertRejected(['user', 'add', 'root'], 'INVALID_ARGUMENT');
   await succeeds(['user', 'add', 'root', '--password-stdin'], {}, 'secret\nmore');
   await succeeds(['user', 'grant-role', 'root', 'root']);
   await succeeds(['user', 'add', 'ann', '--password', 'pa:ss']);
@@ -53,19 +53,19 @@ test('users and roles are made, shown, used and taken away', async () => {
   await succeeds(['role', 'grant', 'app', 'read', 'motd']);
   await succeeds(['role', 'grant', 'app', 'read', 'x', '--to', 'y']);
   await succeeds(['role', 'revoke', 'app', 'x', '--to', 'y']);
-  await refused(['role', 'grant', 'app', 'all', 'k'], 'INVALID_ARGUMENT');
+  await assertRejected(['role', 'grant', 'app', 'all', 'k'], 'INVALID_ARGUMENT');
   await succeeds(['user', 'grant-role', 'ann', 'app']);
   assert.match(await succeeds(['auth', 'status']), /^rights are not enforced/);
   await succeeds(['auth', 'enable']);
 
   const root = { KVORUM_USER: 'root', KVORUM_PASSWORD: 'secret' };
-  await refused(['put', 'app/1', 'one'], 'USER_EMPTY');
-  await refused(['put', 'app/1', 'one', '--user', 'ann'], 'INVALID_ARGUMENT');
-  await refused(['put', 'app/1', 'one', '--user', 'ann:wrong'], 'AUTH_FAILED');
+  await assertRejected(['put', 'app/1', 'one'], 'USER_EMPTY');
+  await assertRejected(['put', 'app/1', 'one', '--user', 'ann'], 'INVALID_ARGUMENT');
+  await assertRejected(['put', 'app/1', 'one', '--user', 'ann:wrong'], 'AUTH_FAILED');
   await succeeds(['put', 'app/1', 'one', '--user', 'ann:pa:ss']);
-  await refused(['put', 'motd', 'mine', '--user', 'ann:pa:ss'], 'PERMISSION_DENIED');
-  await refused(['member', 'remove', '9', '--user', 'ann:pa:ss'], 'PERMISSION_DENIED');
-  await refused(['user', 'list', '--user', 'ann:pa:ss'], 'PERMISSION_DENIED');
+  await assertRejected(['put', 'motd', 'mine', '--user', 'ann:pa:ss'], 'PERMISSION_DENIED');
+  await assertRejected(['member', 'remove', '9', '--user', 'ann:pa:ss'], 'PERMISSION_DENIED');
+  await assertRejected(['user', 'list', '--user', 'ann:pa:ss'], 'PERMISSION_DENIED');
   assert.is(await succeeds(['user', 'get', 'ann', '--user', 'ann:pa:ss']), 'app\n');
   assert.is(await succeeds(['user', 'list'], root), 'ann\nroot\n');
   assert.equal(JSON.parse(await succeeds(['role', 'get', 'app', '--json'], root)), {
@@ -76,14 +76,18 @@ test('users and roles are made, shown, used and taken away', async () => {
     ],
   });
   assert.match(await succeeds(['role', 'get', 'app'], root), /readwrite {3}app\/ to app0\nread {8}motd/);
-  await refused(['role', 'grant', 'app', '--action', 'members,backups'], 'INVALID_ARGUMENT', root);
-  await refused(['role', 'grant', 'app', 'read', 'k', '--action', 'members'], 'INVALID_ARGUMENT', root);
-  await refused(['role', 'grant', 'app'], 'INVALID_ARGUMENT', root);
+  await assertRejected(['role', 'grant', 'app', '--action', 'members,backups'], 'INVALID_ARGUMENT', root);
+  await assertRejected(
+    ['role', 'grant', 'app', 'read', 'k', '--action', 'members'],
+    'INVALID_ARGUMENT',
+    root,
+  );
+  await assertRejected(['role', 'grant', 'app'], 'INVALID_ARGUMENT', root);
   await succeeds(['role', 'grant', 'app', '--action', 'members,backup'], root);
   await succeeds(['role', 'revoke', 'app', '--action', 'backup'], root);
   assert.match(await succeeds(['role', 'show', 'app'], root), /\nread {8}motd\nactions: members\n$/);
   assert.equal(JSON.parse(await succeeds(['role', 'show', 'app', '--json'], root)).actions, ['members']);
-  await refused(['member', 'remove', '9', '--user', 'ann:pa:ss'], 'MEMBER_NOT_FOUND');
+  await assertRejected(['member', 'remove', '9', '--user', 'ann:pa:ss'], 'MEMBER_NOT_FOUND');
   await succeeds(['user', 'revoke-role', 'ann', 'app'], root);
   await succeeds(['user', 'passwd', 'ann', '--no-password'], root);
   await succeeds(['user', 'delete', 'ann'], root);
@@ -99,9 +103,12 @@ test('a password comes from a file, and one on the command line is not seen by o
   writeFileSync(file, '\ufeffsecret\r\n');
   assert.is(await succeeds(['user', 'list', '--user', 'root', '--password-file', file]), 'root\n');
   assert.is(await succeeds(['user', 'list'], { KVORUM_USER: 'root', KVORUM_PASSWORD_FILE: file }), 'root\n');
-  await refused(['user', 'list', '--password-file', file], 'INVALID_ARGUMENT');
-  await refused(['user', 'list', '--user', 'root:secret', '--password-file', file], 'INVALID_ARGUMENT');
-  await refused(['user', 'list', '--user', 'root', '--password-file', `${file}s`], 'CONFIG_INVALID');
+  await assertRejected(['user', 'list', '--password-file', file], 'INVALID_ARGUMENT');
+  await assertRejected(
+    ['user', 'list', '--user', 'root:secret', '--password-file', file],
+    'INVALID_ARGUMENT',
+  );
+  await assertRejected(['user', 'list', '--user', 'root', '--password-file', `${file}s`], 'CONFIG_INVALID');
   if (process.platform === 'linux') {
     const watch = new Command(['watch', 'a', '--user', 'root:secret'], {
       env: { KVORUM_ENDPOINTS: node.endpoint },

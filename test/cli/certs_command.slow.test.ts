@@ -17,11 +17,11 @@ import {
 } from '../../src/cli/certificates/certificate_folder.ts';
 import { asText, describeFile } from '../../src/cli/certificates/describe_certificates.ts';
 import { KvError } from '../../src/errors.ts';
-import { endAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 
 const directory = join(temporaryDirectory(), 'certs');
-const at = (name: string): string => join(directory, name);
+const pathOf = (name: string): string => join(directory, name);
 const dir = ['--dir', directory];
 const nowMs = Date.now();
 const namesIn = (path: string) => namesOf(new X509Certificate(readFileSync(path)).raw);
@@ -44,25 +44,25 @@ test('an authority, a node, a user, and one who is revoked', async () => {
   assert.match(early.stderr, /there is no authority in .*certs init/);
 
   const made = await kvorum(['certs', 'init', '--cluster', 'shop', ...dir]);
-  assert.is(made.stdout, `${at('ca.pem')}\n${at('ca-key.pem')}\n`);
+  assert.is(made.stdout, `${pathOf('ca.pem')}\n${pathOf('ca-key.pem')}\n`);
   assert.match(made.stderr, /certs node --dir \S+ --id 1 --host/);
   assert.is(statSync(directory).mode & 0o777, 0o700);
-  assert.is(statSync(at('ca-key.pem')).mode & 0o777, 0o600);
+  assert.is(statSync(pathOf('ca-key.pem')).mode & 0o777, 0o600);
 
   const node = await kvorum(['certs', 'node', '--id', '2', '--host', 'db2.example.com, 10.0.0.2', ...dir]);
-  assert.is(node.stdout, `${at('node-2.pem')}\n${at('node-2-key.pem')}\n`);
-  assert.equal(namesIn(at('node-2.pem')), {
+  assert.is(node.stdout, `${pathOf('node-2.pem')}\n${pathOf('node-2-key.pem')}\n`);
+  assert.equal(namesIn(pathOf('node-2.pem')), {
     commonName: 'node-2',
     hosts: ['db2.example.com', '10.0.0.2'],
     uris: ['kvorum://shop/2'],
   });
   const ann = await kvorum(['certs', 'client', 'ann', '--days', '7', '--json', ...dir]);
   const { certificate, key } = JSON.parse(ann.stdout);
-  assert.equal([certificate, key], [at('client-ann.pem'), at('client-ann-key.pem')]);
+  assert.equal([certificate, key], [pathOf('client-ann.pem'), pathOf('client-ann-key.pem')]);
   const revoked = await kvorum(['certs', 'revoke', certificate, ...dir]);
-  assert.equal([revoked.stdout, revoked.stderr], [`${at('revoked.pem')}\n`, '1 revoked\n']);
+  assert.equal([revoked.stdout, revoked.stderr], [`${pathOf('revoked.pem')}\n`, '1 revoked\n']);
 
-  const shown = await kvorum(['certs', 'show', certificate, key, at('revoked.pem'), '--json']);
+  const shown = await kvorum(['certs', 'show', certificate, key, pathOf('revoked.pem'), '--json']);
   assert.is(shown.status, 1);
   const [facts, list] = shown.stdout
     .trim()
@@ -74,9 +74,9 @@ test('an authority, a node, a user, and one who is revoked', async () => {
 });
 
 test('an authority is never overwritten, nor is half of one', () => {
-  const before = readFileSync(at('ca.pem'));
+  const before = readFileSync(pathOf('ca.pem'));
   assert.throws(() => initAuthority(directory, 'main', undefined), error(/ca\.pem is there already/));
-  const half = at('half');
+  const half = pathOf('half');
   mkdirSync(half);
   writeFileSync(join(half, 'ca-key.pem'), 'mine');
   assert.throws(() => initAuthority(half, 'main', undefined), error(/ca-key\.pem is there already/));
@@ -86,8 +86,8 @@ test('an authority is never overwritten, nor is half of one', () => {
     error(/EEXIST/),
   );
   assert.equal([readFileSync(join(half, 'ca-key.pem'), 'utf8'), readdirSync(half)], ['mine', ['ca-key.pem']]);
-  assert.equal(readFileSync(at('ca.pem')), before);
-  assert.throws(() => initAuthority(at('x'), 'a/b', undefined), error(/^the cluster is "a\/b"/));
+  assert.equal(readFileSync(pathOf('ca.pem')), before);
+  assert.throws(() => initAuthority(pathOf('x'), 'a/b', undefined), error(/^the cluster is "a\/b"/));
 });
 
 test('a node without an id; the hosts of this machine', () => {
@@ -95,7 +95,7 @@ test('a node without an id; the hosts of this machine', () => {
   assert.match(joining.certificate, /node-DB9\.example\.com-[0-9a-f]{12}\.pem$/);
   assert.equal(namesIn(joining.certificate).uris, ['kvorum://shop']);
   const local = issueNode({ name: 'local', cluster: 'other' });
-  assert.is(local.certificate, at('node-local.pem'));
+  assert.is(local.certificate, pathOf('node-local.pem'));
   const { hosts, uris } = namesIn(local.certificate);
   assert.equal(uris, ['kvorum://other']);
   for (const host of ['localhost', '127.0.0.1', '::1']) assert.ok(hosts.includes(host), host);
@@ -122,7 +122,7 @@ test('names of users stay in the folder, and each has files of its own', () => {
     assert.is(namesIn(certificate).commonName, name);
     assert.ok(
       new X509Certificate(readFileSync(certificate)).checkIssued(
-        new X509Certificate(readFileSync(at('ca.pem'))),
+        new X509Certificate(readFileSync(pathOf('ca.pem'))),
       ),
     );
     assert.match(readFileSync(key, 'utf8'), /PRIVATE KEY/);
@@ -133,21 +133,24 @@ test('names of users stay in the folder, and each has files of its own', () => {
 });
 
 test('earlier ones stay revoked, and a list without new ones is the same', () => {
-  assert.is(revoke(directory, [at('client-bob.pem'), at('client-bob.pem')]).count, 2);
+  assert.is(revoke(directory, [pathOf('client-bob.pem'), pathOf('client-bob.pem')]).count, 2);
   assert.is(revoke(directory, []).count, 2);
-  assert.throws(() => revoke(directory, [at('client-bob.pem'), at('ca.pem')]), error(/cannot revoke itself/));
-  writeFileSync(at('revoked.pem'), 'damaged');
-  assert.throws(() => revoke(directory, [at('client-j_rg.pem')]), error(/damaged/));
-  assert.is(readFileSync(at('revoked.pem'), 'utf8'), 'damaged');
-  rmSync(at('revoked.pem'));
+  assert.throws(
+    () => revoke(directory, [pathOf('client-bob.pem'), pathOf('ca.pem')]),
+    error(/cannot revoke itself/),
+  );
+  writeFileSync(pathOf('revoked.pem'), 'damaged');
+  assert.throws(() => revoke(directory, [pathOf('client-j_rg.pem')]), error(/damaged/));
+  assert.is(readFileSync(pathOf('revoked.pem'), 'utf8'), 'damaged');
+  rmSync(pathOf('revoked.pem'));
 });
 
 test('a certificate as editors and other systems save it, and what is none', () => {
-  const pem = readFileSync(at('node-2.pem'), 'utf8');
-  const [expected] = describeFile(at('node-2.pem'), nowMs);
+  const pem = readFileSync(pathOf('node-2.pem'), 'utf8');
+  const [expected] = describeFile(pathOf('node-2.pem'), nowMs);
   const save = (content: string | Uint8Array): string => {
-    writeFileSync(at('other'), content);
-    return at('other');
+    writeFileSync(pathOf('other'), content);
+    return pathOf('other');
   };
   const texts = [
     `\ufeff${pem}`,
@@ -157,9 +160,9 @@ test('a certificate as editors and other systems save it, and what is none', () 
     new X509Certificate(pem).raw,
   ];
   for (const text of texts)
-    assert.equal(describeFile(save(text), nowMs), [{ ...expected, file: at('other') }]);
+    assert.equal(describeFile(save(text), nowMs), [{ ...expected, file: pathOf('other') }]);
   assert.is(describeFile(save(pem + pem), nowMs).length, 2);
-  assert.match(asText(describeFile(at('other'), nowMs + 1e12)[0]!), /^ {2}until .* \(EXPIRED\)$/m);
+  assert.match(asText(describeFile(pathOf('other'), nowMs + 1e12)[0]!), /^ {2}until .* \(EXPIRED\)$/m);
   const wrong: [string | Uint8Array, RegExp][] = [
     ['', /is empty$/],
     ['hello', /is no certificate in PEM/],
@@ -171,15 +174,15 @@ test('a certificate as editors and other systems save it, and what is none', () 
   for (const [content, message] of wrong)
     assert.throws(() => describeFile(save(content), nowMs), error(message), String(message));
   assert.throws(() => describeFile(directory, nowMs), error(/^cannot read .*EISDIR/));
-  assert.throws(() => describeFile(at('missing'), nowMs), error(/^cannot read .*ENOENT/));
+  assert.throws(() => describeFile(pathOf('missing'), nowMs), error(/^cannot read .*ENOENT/));
 });
 
 test('a command that cannot write leaves what was there', () => {
-  const kept = readFileSync(at('client-bob-key.pem'), 'utf8');
+  const kept = readFileSync(pathOf('client-bob-key.pem'), 'utf8');
   const before = readdirSync(directory);
   const files = [
-    { path: at('client-bob-key.pem'), text: 'new' },
-    { path: at('half'), text: 'new' },
+    { path: pathOf('client-bob-key.pem'), text: 'new' },
+    { path: pathOf('half'), text: 'new' },
   ];
   assert.throws(() => writeFiles(files, true), error(/half: it is a folder$/));
   // A file size limit simulates a full disk.
@@ -192,9 +195,9 @@ test('a command that cannot write leaves what was there', () => {
   });
   assert.is(status, 1);
   assert.match(stderr, /cannot write .*client-bob-key\.pem: EFBIG/);
-  assert.is(readFileSync(at('client-bob-key.pem'), 'utf8'), kept);
+  assert.is(readFileSync(pathOf('client-bob-key.pem'), 'utf8'), kept);
   assert.equal(readdirSync(directory), before);
 });
 
-test.after(endAll);
+test.after(killAll);
 test.run();

@@ -6,7 +6,7 @@
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import {
-  endAll,
+  killAll,
   kvorum,
   type ServedNode,
   serve,
@@ -155,6 +155,6 @@ test('without a majority, status shows who is left and says that nobody leads', 
   assert.match(put.stderr, /`kvorum status` shows/);
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -6,9 +6,9 @@
 import * as assert from 'uvu/assert';
 import {
   Command,
-  type Ended,
-  endAll,
+  killAll,
   kvorum,
+  type ProcessResult,
   type ServedNode,
   serve,
   temporaryDirectory,
@@ -20,7 +20,7 @@ import { eventually, sleep } from '../waiting.ts';
 let node: ServedNode;
 
 /** Runs a command against the test node. */
-function run(args: string[], input: string | Uint8Array = ''): Promise<Ended> {
+function run(args: string[], input: string | Uint8Array = ''): Promise<ProcessResult> {
   return kvorum(args, { input, env: { KVORUM_ENDPOINTS: node.endpoint } });
 }
 
@@ -364,6 +364,6 @@ test('every command explains itself, with examples', async () => {
   for (const name of commands) assert.match(all[0]!.stdout, new RegExp(`\\n  ${name}[ |]`));
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -9,9 +9,9 @@ import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
 import {
   Command,
-  type Ended,
-  endAll,
+  killAll,
   kvorum,
+  type ProcessResult,
   type ServedNode,
   serve,
   signal,
@@ -28,7 +28,7 @@ let directory: string;
 
 const endpointFlags = (): string[] => ['--endpoints', node.endpoint];
 
-function run(args: string[]): Promise<Ended> {
+function run(args: string[]): Promise<ProcessResult> {
   return kvorum(args, { env: { KVORUM_ENDPOINTS: node.endpoint } });
 }
 
@@ -54,14 +54,14 @@ function etcdctl(args: readonly string[]): Promise<{ readonly status: number; re
   });
 }
 
-async function keysOf(prefix: string): Promise<number> {
+async function countKeys(prefix: string): Promise<number> {
   const stdout = await succeeds(['scan', prefix, '--keys-only']);
   return stdout === '' ? 0 : stdout.split('\n').length;
 }
 
-function keysToBe(prefix: string, count: number): Promise<true> {
+function waitForKeyCount(prefix: string, count: number): Promise<true> {
   return eventually(`${count} keys under ${prefix}`, async () =>
-    (await keysOf(prefix)) === count ? true : undefined,
+    (await countKeys(prefix)) === count ? true : undefined,
   );
 }
 
@@ -136,7 +136,7 @@ test('a lock runs its command with the fence, and ends with its status', async (
   const missing = await run(['lock', 'status', '--', `${directory}/no-such-program`]);
   assert.is(missing.status, 1);
   assert.match(missing.stderr, /cannot run/);
-  assert.is(await keysOf('status/'), 0, 'released each time');
+  assert.is(await countKeys('status/'), 0, 'released each time');
   assert.is(await succeeds(['lease', 'list']), '');
 });
 
@@ -148,17 +148,17 @@ test('a signal is passed on, and the lock released; one that waits leaves its pl
   assert.is(late.status, 1);
   assert.match(late.stderr, /TIMEOUT/);
   const waiter = start(['lock', 'job', '--', 'true']);
-  await keysToBe('job/', 2);
+  await waitForKeyCount('job/', 2);
   assert.is((await waiter.stop('SIGTERM')).status, 143);
-  await keysToBe('job/', 1);
+  await waitForKeyCount('job/', 1);
   const ended = await holder.stop('SIGTERM');
   assert.is(ended.status, 3, ended.stderr);
   assert.match(ended.stdout, /asked/);
-  await keysToBe('job/', 0);
+  await waitForKeyCount('job/', 0);
   const bare = start(['lock', 'job']);
   await bare.line(/^job\/[0-9a-f]+$/);
   assert.is((await bare.stop('SIGINT')).status, 0);
-  await keysToBe('job/', 0);
+  await waitForKeyCount('job/', 0);
 });
 
 test('a lock that is lost ends its command; a holder that dies is replaced when its lease ends', async () => {
@@ -191,15 +191,15 @@ test('etcdctl lock and kvorum lock exclude one another', async () => {
   const lines = readFileSync(log, 'utf8').trim().split('\n').sort();
   assert.equal(lines, [...Array(4).fill('etcdctl'), ...Array(4).fill('kvorum')]);
   assert.not(existsSync(held));
-  await keysToBe('both/', 0);
+  await waitForKeyCount('both/', 0);
   // The reverse case: kvorum waits for a lock that etcdctl holds.
   mkdirSync(held);
   const first = etcdctl(['lock', 'both', '--', 'sh', '-c', `while [ -d ${held} ]; do sleep 0.05; done`]);
-  await keysToBe('both/', 1);
+  await waitForKeyCount('both/', 1);
   const second = run(['lock', 'both', '--', 'test', '!', '-d', held]);
-  await keysToBe('both/', 2);
+  await waitForKeyCount('both/', 2);
   await succeeds(['put', 'seen', 'both wait']);
-  assert.is(await keysOf('both/'), 2);
+  assert.is(await countKeys('both/'), 2);
   execFile('rmdir', [held]);
   assert.is((await first).status, 0);
   assert.is((await second).status, 0);
@@ -216,12 +216,12 @@ test('elect: one leads at a time, etcdctl or kvorum, and both see who', async ()
   const bert = execFile(binaries.etcdctl, [...endpointFlags(), 'elect', 'office', 'bert'], options);
   bert.on('error', () => undefined);
   const ended = new Promise((resolve) => bert.once('close', resolve));
-  await keysToBe('office/', 2);
+  await waitForKeyCount('office/', 2);
   assert.not.match(listener.stdout, /bert/);
   assert.is((await anna.stop('SIGINT')).status, 0);
   await listener.line(/"value":"bert"/);
   const carl = start(['elect', 'office', 'carl', '--json']);
-  await keysToBe('office/', 2);
+  await waitForKeyCount('office/', 2);
   assert.is(carl.stdout, '');
   // The leader resigns on SIGINT.
   bert.kill('SIGINT');
@@ -240,6 +240,6 @@ test('elect: one leads at a time, etcdctl or kvorum, and both see who', async ()
   );
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -6,11 +6,11 @@ import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import {
-  type Ended,
-  endAll,
+  killAll,
   kvorum,
   type LocalCluster,
   localBasePort,
+  type ProcessResult,
   type ServedNode,
   serve,
   startLocal,
@@ -22,17 +22,21 @@ import { test } from '../suite.ts';
 const directory = temporaryDirectory();
 let cluster: LocalCluster;
 
-async function at(endpoints: readonly string[], expected: number, args: string[]): Promise<Ended> {
+async function runAgainst(
+  endpoints: readonly string[],
+  expected: number,
+  args: string[],
+): Promise<ProcessResult> {
   const ended = await kvorum([...args, '--endpoints', endpoints.join(',')]);
   assert.is(ended.status, expected, `kvorum ${args.join(' ')}: ${ended.stdout}${ended.stderr}`);
   return ended;
 }
-const run = (expected: number, ...args: string[]) => at(cluster.endpoints, expected, args);
+const run = (expected: number, ...args: string[]) => runAgainst(cluster.endpoints, expected, args);
 
 test.before(async () => {
   cluster = await startLocal(3, join(directory, 'data'), await localBasePort(3));
 });
-test.after(endAll);
+test.after(killAll);
 
 test('history is dropped up to a revision, and no read shows what is gone', async () => {
   for (const value of ['one', 'two', 'three']) await run(0, 'put', 'counted', value);
@@ -122,7 +126,7 @@ test('a snapshot of a running cluster becomes a node that holds all of it, and g
   assert.is((await restore(join(directory, 'absent'), '--data', join(directory, 'never'))).status, 1);
 
   const node: ServedNode = await serve({ data, clientPort: clientPort!, peerPort: peerPort! });
-  const there = (expected: number, ...args: string[]) => at([node.endpoint], expected, args);
+  const there = (expected: number, ...args: string[]) => runAgainst([node.endpoint], expected, args);
   const lines = Array.from({ length: 20 }, (_, i) => `kept/${i}\tvalue ${i}`).sort();
   assert.equal((await there(0, 'scan', 'kept/')).stdout.trim().split('\n'), lines);
   assert.is((await there(0, 'get', 'counted')).stdout, 'three');

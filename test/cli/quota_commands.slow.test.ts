@@ -1,7 +1,7 @@
 /** Tests `kvorum quota` as a process, with auth enabled and disabled. */
 
 import * as assert from 'uvu/assert';
-import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
@@ -18,7 +18,7 @@ async function run(expected: number, ...args: string[]): Promise<{ stdout: strin
 test.before(async () => {
   node = await serve({ data: temporaryDirectory(), clientPort: clientPort!, peerPort: peerPort! });
 });
-test.after(() => endAll());
+test.after(() => killAll());
 
 test('quotas are set, listed with what there is, met and removed', async () => {
   assert.match((await run(0, 'quota', 'list')).stderr, /no quotas/);

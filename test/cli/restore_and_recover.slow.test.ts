@@ -59,7 +59,7 @@ async function run(...args: string[]): Promise<string> {
 }
 
 /** Writes a backup archive that holds one snapshot. */
-async function archiveOf(server: Server, directory: string): Promise<void> {
+async function writeArchive(server: Server, directory: string): Promise<void> {
   const target = new DirectoryTarget(directory, realPorts());
   await target.prepare();
   const { sizeBytes, chunks, revision } = await server.service.snapshot();
@@ -88,7 +88,7 @@ test('keys come back into the running cluster from its history and from an archi
     const store = await connect({ endpoints: [server.clientAddress] });
     await store.put('app/a', '1');
     const { revision } = await store.put('app/b', '2');
-    await archiveOf(server, `${data}/archive`);
+    await writeArchive(server, `${data}/archive`);
     await store.deleteRange({ prefix: 'app/' });
     await store.put('app/b', 'new');
     const into = [...endpoints, 'restore', '--into-cluster', '--prefix', 'app/', '--revision', `${revision}`];
@@ -148,11 +148,11 @@ test('options that do not go together are refused with what is missing', async (
 });
 
 /** Copies a directory from an in-memory disk to the real file system. */
-async function writeOut(disk: MemoryDisk, from: string, to: string): Promise<void> {
+async function copyToRealDisk(disk: MemoryDisk, from: string, to: string): Promise<void> {
   mkdirSync(to, { recursive: true });
   for (const name of await disk.list(from)) {
     const bytes = await disk.readFile(`${from}/${name}`).catch(() => undefined);
-    if (bytes === undefined) await writeOut(disk, `${from}/${name}`, `${to}/${name}`);
+    if (bytes === undefined) await copyToRealDisk(disk, `${from}/${name}`, `${to}/${name}`);
     else writeFileSync(`${to}/${name}`, bytes);
   }
 }
@@ -167,7 +167,7 @@ test('of two members that are left the one with more becomes a cluster of one', 
   await until(() => ahead!.node.service.status().revision === revision, 'the follower to have it');
   await lab.stopNode(ahead!.id);
   for (const { id } of [behind!, ahead!])
-    await writeOut(lab.disks.get(id)!, `node-${id}`, `${data}/node-${id}`);
+    await copyToRealDisk(lab.disks.get(id)!, `node-${id}`, `${data}/node-${id}`);
   await lab.stop();
 
   const directories = [behind!, ahead!].map(({ id }) => `${data}/node-${id}`) as [string, string];

@@ -8,13 +8,13 @@ import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import {
   Command,
-  type Ended,
-  endAll,
-  endWithTest,
+  killAll,
+  killOnExit,
   kvorum,
   localBasePort,
   MAIN,
   PACKED_MAIN,
+  type ProcessResult,
   serve,
   startLocal,
   statusOf,
@@ -26,11 +26,11 @@ import { eventually } from '../waiting.ts';
 
 const MIB = 1024 * 1024;
 
-function anywhere(data: string, ...args: string[]): string[] {
+function serveArgs(data: string, ...args: string[]): string[] {
   return ['serve', '--data', data, '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', ...args];
 }
 
-async function refused(args: string[], message: RegExp): Promise<Ended> {
+async function assertRejected(args: string[], message: RegExp): Promise<ProcessResult> {
   const ended = await kvorum(args);
   assert.is(ended.status, 1, `kvorum ${args.join(' ')} printed ${ended.stdout}`);
   assert.match(ended.stderr, message);
@@ -49,9 +49,9 @@ test('a data directory serves one process at a time; a second one is refused and
   const data = join(temporaryDirectory(), 'node');
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data, clientPort, peerPort });
-  const second = await refused(anywhere(data), /in use by process \d+.*\[LOCKED\]\nStop it first/);
+  const second = await assertRejected(serveArgs(data), /in use by process \d+.*\[LOCKED\]\nStop it first/);
   assert.match(second.stderr, new RegExp(`process ${node.pid}`));
-  await refused(['check', data], /\[LOCKED\]/);
+  await assertRejected(['check', data], /\[LOCKED\]/);
   const ended = await node.command.stop('SIGINT');
   assert.is(ended.status, 0, ended.stderr);
 });
@@ -64,15 +64,15 @@ test('an address that is taken is named, with what to do, and the process ends',
   );
   const data = temporaryDirectory();
   const addresses = [`127.0.0.1:${port}`, `127.0.0.1:${other}`] as const;
-  await refused(
+  await assertRejected(
     ['serve', '--data', `${data}/a`, '--listen', addresses[0], '--peer-listen', addresses[1]],
     taken,
   );
-  await refused(
+  await assertRejected(
     ['serve', '--data', `${data}/b`, '--listen', addresses[1], '--peer-listen', addresses[0]],
     taken,
   );
-  await refused(['local', '--data', `${data}/c`, '--nodes', '1', '--base-port', String(port)], taken);
+  await assertRejected(['local', '--data', `${data}/c`, '--nodes', '1', '--base-port', String(port)], taken);
   assert.not.ok(readdirSync(data).includes('c'), 'nothing was begun');
   holder?.close();
 });
@@ -83,34 +83,49 @@ test('a wrong setting is named with what was given and what is allowed', async (
   const withConfig = (text: string): string[] => {
     const file = join(data, `config-${files++}.json`);
     writeFileSync(file, text);
-    return anywhere(`${data}/node`, '--config', file);
+    return serveArgs(`${data}/node`, '--config', file);
   };
   await Promise.all([
-    refused(
+    assertRejected(
       withConfig('{"storage":{"segmentSizeBytes":5}}'),
       /storage\.segmentSizeBytes is 5, allowed: at least 65536 \[CONFIG_INVALID\]/,
     ),
-    refused(withConfig('{"storage":{"colour":"blue"}}'), /unknown setting storage\.colour/),
-    refused(withConfig('{"node":3}'), /line 1: .*node is 3, allowed/),
-    refused(withConfig('{'), /is not JSON/),
-    refused(withConfig('[1]'), /holds no object with settings/),
-    refused(anywhere(`${data}/node`, '--config', `${data}/none.json`), /none\.json can't be read/),
-    refused(anywhere(`${data}/node`, '--durability', 'maybe'), /"maybe", allowed: fsync, os, relaxed/),
-    refused(anywhere(`${data}/node`, '--log-level', 'loud'), /node\.logLevel is "loud"/),
-    refused(anywhere(`${data}/node`, '--id', '1'), /--id goes with --cluster/),
-    refused(anywhere(`${data}/no-id`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/),
-    refused(anywhere(`${data}/node`, '--cluster', '1=a:1', '--id', '1'), /ID=PEERHOST:PORT\/CLIENTHOST:PORT/),
+    assertRejected(withConfig('{"storage":{"colour":"blue"}}'), /unknown setting storage\.colour/),
+    assertRejected(withConfig('{"node":3}'), /line 1: .*node is 3, allowed/),
+    assertRejected(withConfig('{'), /is not JSON/),
+    assertRejected(withConfig('[1]'), /holds no object with settings/),
+    assertRejected(serveArgs(`${data}/node`, '--config', `${data}/none.json`), /none\.json can't be read/),
+    assertRejected(
+      serveArgs(`${data}/node`, '--durability', 'maybe'),
+      /"maybe", allowed: fsync, os, relaxed/,
+    ),
+    assertRejected(serveArgs(`${data}/node`, '--log-level', 'loud'), /node\.logLevel is "loud"/),
+    assertRejected(serveArgs(`${data}/node`, '--id', '1'), /--id goes with --cluster/),
+    assertRejected(serveArgs(`${data}/no-id`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/),
+    assertRejected(
+      serveArgs(`${data}/node`, '--cluster', '1=a:1', '--id', '1'),
+      /ID=PEERHOST:PORT\/CLIENTHOST:PORT/,
+    ),
     // The initial members are validated under the directory lock, so these commands need separate
     // directories.
-    refused(anywhere(`${data}/other`, '--cluster', '1=a:1/a:2', '--id', '2'), /node 2 is not in the list/),
-    refused(anywhere(`${data}/node`, '--cluster', '1=a:1/a:2', '--join', 'a:2'), /exclude each other/),
-    refused(['serve'], /required option '--data <directory>' not specified/),
-    refused(
+    assertRejected(
+      serveArgs(`${data}/other`, '--cluster', '1=a:1/a:2', '--id', '2'),
+      /node 2 is not in the list/,
+    ),
+    assertRejected(
+      serveArgs(`${data}/node`, '--cluster', '1=a:1/a:2', '--join', 'a:2'),
+      /exclude each other/,
+    ),
+    assertRejected(['serve'], /required option '--data <directory>' not specified/),
+    assertRejected(
       ['serve', '--data', data, '--listen', 'here'],
       /server\.clientListen is "here", allowed: must be HOST:PORT/,
     ),
-    refused(['local', '--nodes', '10', '--data', `${data}/l`], /--nodes is 10, allowed: 1 to 9/),
-    refused(['local', '--base-port', '65530', '--data', `${data}/l`], /--base-port is 65530, allowed: 1 to/),
+    assertRejected(['local', '--nodes', '10', '--data', `${data}/l`], /--nodes is 10, allowed: 1 to 9/),
+    assertRejected(
+      ['local', '--base-port', '65530', '--data', `${data}/l`],
+      /--base-port is 65530, allowed: 1 to/,
+    ),
   ]);
 });
 
@@ -118,10 +133,10 @@ test('a file that names nobody to join through, and a port for probes with TLS, 
   const data = temporaryDirectory();
   const joinFile = join(data, 'join');
   writeFileSync(joinFile, 'nowhere\n');
-  const joining = anywhere(`${data}/node`, '--join-file', joinFile);
-  await refused(joining, /join holds "nowhere", allowed: HOST:PORT of a member/);
-  const probes = anywhere(`${data}/node`, '--listen-metrics-urls', 'https://127.0.0.1:1');
-  await refused(probes, /--listen-metrics-urls: .*"https:\/\/127\.0\.0\.1:1", allowed/);
+  const joining = serveArgs(`${data}/node`, '--join-file', joinFile);
+  await assertRejected(joining, /join holds "nowhere", allowed: HOST:PORT of a member/);
+  const probes = serveArgs(`${data}/node`, '--listen-metrics-urls', 'https://127.0.0.1:1');
+  await assertRejected(probes, /--listen-metrics-urls: .*"https:\/\/127\.0\.0\.1:1", allowed/);
 });
 
 test('check finds a directory sound, and one flipped bit in its log, its manifest or a table', async () => {
@@ -158,7 +173,7 @@ test('check finds a directory sound, and one flipped bit in its log, its manifes
     assert.ok(Math.abs(damage.offset - offset) < 300_000, `${damage.offset} is where ${offset} is`);
     // Tables are read on demand: with a corrupt table the node starts, and the read fails.
     if (file !== table) {
-      const ended = await kvorum(anywhere(data));
+      const ended = await kvorum(serveArgs(data));
       assert.is(ended.status, 1, 'a node does not start on it');
       assert.match(ended.stderr, /\[CORRUPT\]\n`kvorum check DIRECTORY`/);
     } else {
@@ -174,7 +189,7 @@ test('check finds a directory sound, and one flipped bit in its log, its manifes
     flipBit(file, offset);
   }
   assert.is((await kvorum(['check', data])).status, 0, 'the bits are back');
-  await refused(['check', temporaryDirectory()], /there is no node\.json in it/);
+  await assertRejected(['check', temporaryDirectory()], /there is no node\.json in it/);
 });
 
 test('kvorum local starts a cluster, says how to use it, restarts a node that died, and ends with its nodes', async () => {
@@ -208,7 +223,7 @@ test('kvorum local says where clients of etcd find a node whose port for them is
   const flags = ['--nodes', '1', '--base-port', String(basePort), '--etcd-port', String(etcdPort)];
   const command = new Command(['local', '--data', temporaryDirectory(), ...flags]);
   await command.line(/^Ctrl-C stops the node/);
-  for (const { pid } of await statusOf([`127.0.0.1:${basePort}`])) endWithTest(pid);
+  for (const { pid } of await statusOf([`127.0.0.1:${basePort}`])) killOnExit(pid);
   const { status, stdout, stderr } = await command.stop('SIGINT');
   await new Promise((resolve) => taken?.close(resolve));
   assert.is(status, 0, stderr);
@@ -240,12 +255,12 @@ test('the command can be run as a program, as npx does', () => {
 
 test('a node that cannot reach the cluster it is to join says so and ends', async () => {
   const [port] = await freePorts(1);
-  const command = new Command(anywhere(join(temporaryDirectory(), 'node'), '--join', `127.0.0.1:${port}`));
+  const command = new Command(serveArgs(join(temporaryDirectory(), 'node'), '--join', `127.0.0.1:${port}`));
   const ended = await command.ended;
   assert.is(ended.status, 1);
   assert.match(ended.stderr, new RegExp(`127\\.0\\.0\\.1:${port}[\\s\\S]*\\[(UNAVAILABLE|TIMEOUT)\\]`));
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
 import {
   Command,
-  endAll,
+  killAll,
   kvorum,
   MAIN,
   type ServedNode,
@@ -158,6 +158,6 @@ test('bash completes commands, what is beneath them, and options', async () => {
   assert.match((await kvorum(['completion', 'csh'])).stderr, /the shell is "csh", allowed: bash, zsh, fish/);
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

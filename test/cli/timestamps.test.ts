@@ -5,23 +5,23 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 const NOW = Date.UTC(2026, 11, 18, 12, 30);
-const at = (text: string): string => new Date(parseTimestamp('--at', text, NOW)).toISOString();
-const local = (...parts: [number, number, number, number, number, number?]): string =>
+const parseToIso = (text: string): string => new Date(parseTimestamp('--at', text, NOW)).toISOString();
+const localIso = (...parts: [number, number, number, number, number, number?]): string =>
   new Date(...parts).toISOString();
 
 test('moments as people type them', () => {
-  assert.is(at('2026-12-18T10:00Z'), '2026-12-18T10:00:00.000Z');
-  assert.is(at(' 2026-12-18t10:00:30.5z '), '2026-12-18T10:00:30.500Z');
-  assert.is(at('2026-12-18 10:00 UTC'), '2026-12-18T10:00:00.000Z');
-  assert.is(at('2026-12-18T10:00+01:00'), '2026-12-18T09:00:00.000Z');
-  assert.is(at('2026-12-18T03:00-0530'), '2026-12-18T08:30:00.000Z');
-  assert.is(at('10:00Z'), '2026-12-18T10:00:00.000Z');
-  assert.is(at('2026-12-17 10:00'), local(2026, 11, 17, 10, 0));
-  assert.is(at('2026-12-17'), local(2026, 11, 17, 0, 0));
-  assert.is(at('now'), '2026-12-18T12:30:00.000Z');
+  assert.is(parseToIso('2026-12-18T10:00Z'), '2026-12-18T10:00:00.000Z');
+  assert.is(parseToIso(' 2026-12-18t10:00:30.5z '), '2026-12-18T10:00:30.500Z');
+  assert.is(parseToIso('2026-12-18 10:00 UTC'), '2026-12-18T10:00:00.000Z');
+  assert.is(parseToIso('2026-12-18T10:00+01:00'), '2026-12-18T09:00:00.000Z');
+  assert.is(parseToIso('2026-12-18T03:00-0530'), '2026-12-18T08:30:00.000Z');
+  assert.is(parseToIso('10:00Z'), '2026-12-18T10:00:00.000Z');
+  assert.is(parseToIso('2026-12-17 10:00'), localIso(2026, 11, 17, 10, 0));
+  assert.is(parseToIso('2026-12-17'), localIso(2026, 11, 17, 0, 0));
+  assert.is(parseToIso('now'), '2026-12-18T12:30:00.000Z');
   for (const text of ['2h ago', '2h', '2 hours ago', '120 min ago', '120m', '2 H AGO', '7200 seconds ago'])
-    assert.is(at(text), '2026-12-18T10:30:00.000Z', text);
-  assert.is(at('1797589800000'), '2026-12-18T10:30:00.000Z');
+    assert.is(parseToIso(text), '2026-12-18T10:30:00.000Z', text);
+  assert.is(parseToIso('1797589800000'), '2026-12-18T10:30:00.000Z');
 });
 
 test('what is no moment, or lies ahead, is refused with what is allowed', async () => {
@@ -36,9 +36,9 @@ test('what is no moment, or lies ahead, is refused with what is allowed', async 
     '5 ago',
     '2 weeks ago',
   ];
-  for (const text of wrong) assert.is(await codeOf(() => at(text)), 'INVALID_ARGUMENT');
-  assert.is(await codeOf(() => at('2026-12-18T12:31Z')), 'INVALID_ARGUMENT');
-  assert.is(await codeOf(() => at('2026-12-19')), 'INVALID_ARGUMENT');
+  for (const text of wrong) assert.is(await codeOf(() => parseToIso(text)), 'INVALID_ARGUMENT');
+  assert.is(await codeOf(() => parseToIso('2026-12-18T12:31Z')), 'INVALID_ARGUMENT');
+  assert.is(await codeOf(() => parseToIso('2026-12-19')), 'INVALID_ARGUMENT');
 });
 
 test.run();

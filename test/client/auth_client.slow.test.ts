@@ -18,14 +18,14 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { type FakeNode, withCluster } from './fake_cluster.ts';
 
-function enable(nodes: readonly FakeNode[]): void {
+function enableAuth(nodes: readonly FakeNode[]): void {
   for (const { service } of nodes) {
     service.auth.enabled = true;
     service.auth.passwords.set('ann', 'pa');
   }
 }
 
-const as = (nodes: readonly FakeNode[], user: string, password: string) =>
+const connectAs = (nodes: readonly FakeNode[], user: string, password: string) =>
   connectWith(
     { endpoints: nodes.map(({ proxy }) => proxy.address), user, password, timeoutMs: 3_000 },
     realPorts(),
@@ -33,16 +33,16 @@ const as = (nodes: readonly FakeNode[], user: string, password: string) =>
 
 test('a client authenticates once, and shows its token to the other nodes', () =>
   withCluster(3, async (nodes, _store, openUnauthenticated) => {
-    enable(nodes);
+    enableAuth(nodes);
     const unauthenticatedAttempts = await openUnauthenticated(500);
     assert.is(await codeOf(() => unauthenticatedAttempts.get('a')), 'USER_EMPTY');
-    const kv = await as(nodes.slice(0, 1), 'ann', 'pa');
+    const kv = await connectAs(nodes.slice(0, 1), 'ann', 'pa');
     try {
       await kv.put('a', '1');
       while (nodes.some(({ door }) => door.connections() === 0)) await kv.get('a', { level: 'eventual' });
       assert.equal(Buffer.from((await kv.get('a')) ?? ''), Buffer.from('1'));
       assert.equal(
-        nodes.map(({ service }) => service.auth.authenticated),
+        nodes.map(({ service }) => service.auth.loginCount),
         [1, 0, 0],
       );
     } finally {
@@ -52,8 +52,8 @@ test('a client authenticates once, and shows its token to the other nodes', () =
 
 test('a wrong password fails at once, and says so', () =>
   withCluster(1, async (nodes) => {
-    enable(nodes);
-    assert.is(await codeOf(() => as(nodes, 'ann', 'wrong')), 'AUTH_FAILED');
+    enableAuth(nodes);
+    assert.is(await codeOf(() => connectAs(nodes, 'ann', 'wrong')), 'AUTH_FAILED');
     for (const options of [{ user: 'ann' }, { password: 'x' }, { user: '', password: 'x' }]) {
       const connecting = () => connectWith({ endpoints: ['127.0.0.1:1'], ...options }, realPorts());
       assert.is(await codeOf(connecting), 'INVALID_ARGUMENT');
@@ -63,13 +63,13 @@ test('a wrong password fails at once, and says so', () =>
 test('a client is told to authenticate again, and does, in calls and watches; rights that come to be enforced are no surprise', () =>
   withCluster(1, async (nodes) => {
     const { auth } = (nodes[0] as FakeNode).service;
-    const kv = await as(nodes, 'ann', 'pa');
+    const kv = await connectAs(nodes, 'ann', 'pa');
     try {
       await kv.put('a', '1');
-      assert.is(auth.authenticated, 0, 'nobody asked');
-      enable(nodes);
+      assert.is(auth.loginCount, 0, 'nobody asked');
+      enableAuth(nodes);
       await kv.put('a', '2');
-      assert.is(auth.authenticated, 1);
+      assert.is(auth.loginCount, 1);
       auth.generation++;
       const watch = kv.watch({ key: 'a', fromRevision: 1 })[Symbol.asyncIterator]();
       const seen: string[] = [];
@@ -81,7 +81,7 @@ test('a client is told to authenticate again, and does, in calls and watches; ri
       await watch.return?.();
       auth.generation++;
       await Promise.all(Array.from({ length: 20 }, (_, i) => kv.put(`k${i}`, '')));
-      assert.ok(auth.authenticated <= 4, `${auth.authenticated} times`);
+      assert.ok(auth.loginCount <= 4, `${auth.loginCount} times`);
       auth.generation++;
       auth.passwords.set('ann', 'another');
       assert.is(await codeOf(() => kv.put('a', '3', { timeoutMs: 1_000 })), 'UNAUTHENTICATED');
@@ -92,7 +92,7 @@ test('a client is told to authenticate again, and does, in calls and watches; ri
 
 test('a token is replaced before it ends, and a client that has nothing else is never refused', () =>
   withCluster(1, async (nodes) => {
-    enable(nodes);
+    enableAuth(nodes);
     const [{ service, proxy }] = nodes as [FakeNode];
     const { auth } = service;
     auth.ttlMs = 1_600;
@@ -109,8 +109,8 @@ test('a token is replaced before it ends, and a client that has nothing else is 
       }
     };
     await using kv = await connectWith({ endpoints, token }, realPorts());
-    while (auth.renewed < 3) await kv.put('a', '1');
-    assert.equal([auth.authenticated, refusals], [1, []]);
+    while (auth.renewalCount < 3) await kv.put('a', '1');
+    assert.equal([auth.loginCount, refusals], [1, []]);
 
     // The client calls a token function again, regardless of why the previous token became invalid.
     let asked = 0;
@@ -133,7 +133,7 @@ test('a token is replaced before it ends, and a client that has nothing else is 
   }));
 
 /** Starts recording which nodes reject calls as unauthenticated and which accept them. */
-function tellingWhoChecks(nodes: readonly FakeNode[]): { refused: number[]; taken: number[] } {
+function recordAuthChecks(nodes: readonly FakeNode[]): { refused: number[]; taken: number[] } {
   const told = { refused: [] as number[], taken: [] as number[] };
   for (const { service } of nodes) {
     const check = service.auth.check.bind(service.auth);
@@ -160,19 +160,19 @@ function tellingWhoChecks(nodes: readonly FakeNode[]): { refused: number[]; take
   return told;
 }
 
-const namedAtAll = async (kv: Store, nodes: readonly FakeNode[]): Promise<void> => {
+const authenticateEverywhere = async (kv: Store, nodes: readonly FakeNode[]): Promise<void> => {
   while (nodes.some(({ service }) => !service.calls.includes('get')))
     await kv.get('a', { level: 'eventual' });
 };
 
 test('a call, a watch or a snapshot that was refused for want of a name goes on at the same node, once that knows it', () =>
   withCluster(3, async (nodes) => {
-    enable(nodes);
-    const kv = await as(nodes, 'ann', 'pa');
+    enableAuth(nodes);
+    const kv = await connectAs(nodes, 'ann', 'pa');
     try {
       await kv.put('a', '1');
-      await namedAtAll(kv, nodes);
-      const told = tellingWhoChecks(nodes);
+      await authenticateEverywhere(kv, nodes);
+      const told = recordAuthChecks(nodes);
       const asked: Record<string, () => Promise<unknown>> = {
         put: () => kv.put('a', '2'),
         get: () => kv.get('a', { level: 'eventual' }),
@@ -198,12 +198,12 @@ test('a call, a watch or a snapshot that was refused for want of a name goes on 
 
 test('a node that cannot say who a client is does not hold it up: the call goes on elsewhere', () =>
   withCluster(2, async (nodes) => {
-    enable(nodes);
-    const kv = await as(nodes, 'ann', 'pa');
+    enableAuth(nodes);
+    const kv = await connectAs(nodes, 'ann', 'pa');
     try {
       await kv.put('a', '1');
-      await namedAtAll(kv, nodes);
-      const told = tellingWhoChecks(nodes);
+      await authenticateEverywhere(kv, nodes);
+      const told = recordAuthChecks(nodes);
       const { auth } = (nodes[0] as FakeNode).service;
       let unanswered = 0;
       auth.generation++;

@@ -11,7 +11,7 @@ import { KvError } from '../../src/errors.ts';
 import { connect, open } from '../../src/index.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { startServer } from '../../src/server.ts';
-import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
@@ -20,13 +20,13 @@ import { EVERY_CALL, prepare, type StoreCall } from './every_call.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
 /** A cancelled or timed-out call must end within this time. */
-const PROMPT_MS = 1_000;
-const HUGE = [2 ** 31, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY];
+const SETTLE_LIMIT_MS = 1_000;
+const HUGE_TIMEOUTS_MS = [2 ** 31, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY];
 /**
  * Possible outcomes of an uninterrupted call. Errors are included because some calls undo the work of others.
  */
-const CARRIED_OUT = ['fine', 'LEASE_NOT_FOUND', 'COMPACTED', 'NOT_FOUND'];
-const TIMES_OVER = ['TIMEOUT', 'NO_LEADER', 'UNAVAILABLE'];
+const COMPLETED_CODES = ['fine', 'LEASE_NOT_FOUND', 'COMPACTED', 'NOT_FOUND'];
+const TIMEOUT_CODES = ['TIMEOUT', 'NO_LEADER', 'UNAVAILABLE'];
 
 interface Subject {
   readonly name: string;
@@ -117,7 +117,7 @@ type Outcome = { readonly value: unknown } | { readonly error: KvError };
 async function outcome(call: StoreCall, store: Store, options: CallOptions, when: string): Promise<Outcome> {
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<never>((_resolve, reject) => {
-    timer = setTimeout(() => reject(new Error(`${call.name}, ${when}: not over yet`)), PROMPT_MS * 5);
+    timer = setTimeout(() => reject(new Error(`${call.name}, ${when}: not over yet`)), SETTLE_LIMIT_MS * 5);
   });
   const ended = call.run(store, options).then(
     (value): Outcome => ({ value }),
@@ -146,12 +146,12 @@ async function eachCall(look: (call: StoreCall) => Promise<string | undefined>):
 }
 
 /** Returns undefined if the call ended as a cancelled call should, and describes the problem otherwise. */
-function cancelledWrongly(call: StoreCall, ended: Outcome): string | undefined {
+function checkCancelled(call: StoreCall, ended: Outcome): string | undefined {
   const code = codeOf(ended);
   return code === (call.endsQuietly ? 'fine' : 'CANCELLED') ? undefined : `ended with ${code}`;
 }
 
-function listenersLeft(signal: AbortSignal): string | undefined {
+function checkListenerLeak(signal: AbortSignal): string | undefined {
   const { length } = getEventListeners(signal, 'abort');
   return length === 0 ? undefined : `${length} listeners are left on the signal`;
 }
@@ -159,7 +159,7 @@ function listenersLeft(signal: AbortSignal): string | undefined {
 const unhandled: unknown[] = [];
 process.on('unhandledRejection', (error) => unhandled.push(error));
 
-async function noneUnhandled(): Promise<void> {
+async function assertNoUnhandledRejections(): Promise<void> {
   // Node reports unhandled rejections after a turn of the event loop.
   for (let i = 0; i < 3; i++) await new Promise((resolve) => setImmediate(resolve));
   assert.equal(unhandled.splice(0).map(String), []);
@@ -173,17 +173,17 @@ for (const { name, works, stuck } of [embedded, clustered]) {
         const signal = AbortSignal.abort();
         const ended = await outcome(call, store, { signal }, 'aborted before');
         if ('error' in ended && ended.error.maybeApplied) return 'says that it may have been applied';
-        return cancelledWrongly(call, ended) ?? listenersLeft(signal);
+        return checkCancelled(call, ended) ?? checkListenerLeak(signal);
       });
       assert.is((await store.range()).revision, revision, 'nothing was written');
-      await noneUnhandled();
+      await assertNoUnhandledRejections();
     }));
 
   test(`${name}: the first call of a store may be one that was aborted`, async () => {
     await works(async (store) => {
       await store.close();
     });
-    await noneUnhandled();
+    await assertNoUnhandledRejections();
   });
 
   test(`${name}: a signal that is aborted at once ends every call, or comes too late`, () =>
@@ -195,10 +195,10 @@ for (const { name, works, stuck } of [embedded, clustered]) {
         controller.abort();
         const ended = await ending;
         const code = codeOf(ended);
-        if (code !== 'CANCELLED' && !CARRIED_OUT.includes(code)) return `ended with ${code}`;
-        return listenersLeft(signal);
+        if (code !== 'CANCELLED' && !COMPLETED_CODES.includes(code)) return `ended with ${code}`;
+        return checkListenerLeak(signal);
       });
-      await noneUnhandled();
+      await assertNoUnhandledRejections();
     }));
 
   test(`${name}: a call that is over leaves no listener behind, and hears nothing of a later abort`, () =>
@@ -208,10 +208,10 @@ for (const { name, works, stuck } of [embedded, clustered]) {
       await eachCall(async (call) => {
         if (call.waits) return undefined;
         await outcome(call, store, { signal }, 'not aborted');
-        return listenersLeft(signal);
+        return checkListenerLeak(signal);
       });
       controller.abort();
-      await noneUnhandled();
+      await assertNoUnhandledRejections();
     }));
 
   test(`${name}: a signal ends every call that waits for others`, () =>
@@ -224,10 +224,10 @@ for (const { name, works, stuck } of [embedded, clustered]) {
         await sleep(5);
         controller.abort();
         const ended = await ending;
-        if (codeOf(ended) === 'fine') return listenersLeft(signal);
-        return cancelledWrongly(call, ended) ?? listenersLeft(signal);
+        if (codeOf(ended) === 'fine') return checkListenerLeak(signal);
+        return checkCancelled(call, ended) ?? checkListenerLeak(signal);
       });
-      await noneUnhandled();
+      await assertNoUnhandledRejections();
     }));
 
   test(`${name}: a call ends when its time is over`, () =>
@@ -238,30 +238,31 @@ for (const { name, works, stuck } of [embedded, clustered]) {
           const { signal } = new AbortController();
           const beganMs = performance.now();
           const code = codeOf(await outcome(call, store, { timeoutMs, signal }, `timeoutMs ${timeoutMs}`));
-          if (code !== 'fine' && !TIMES_OVER.includes(code)) return `ended with ${code} for ${timeoutMs} ms`;
+          if (code !== 'fine' && !TIMEOUT_CODES.includes(code))
+            return `ended with ${code} for ${timeoutMs} ms`;
           const tookMs = performance.now() - beganMs;
-          if (tookMs > PROMPT_MS) return `took ${Math.round(tookMs)} ms of ${timeoutMs}`;
-          const left = listenersLeft(signal);
+          if (tookMs > SETTLE_LIMIT_MS) return `took ${Math.round(tookMs)} ms of ${timeoutMs}`;
+          const left = checkListenerLeak(signal);
           if (left !== undefined) return left;
         }
         return undefined;
       });
-      await noneUnhandled();
+      await assertNoUnhandledRejections();
     }));
 
   test(`${name}: a huge time-out is a long one`, () =>
     works(async (store) => {
-      for (const timeoutMs of HUGE) {
+      for (const timeoutMs of HUGE_TIMEOUTS_MS) {
         await eachCall(async (call) => {
           if (call.waits) return undefined;
           const code = codeOf(await outcome(call, store, { timeoutMs }, `timeoutMs ${timeoutMs}`));
-          return CARRIED_OUT.includes(code) ? undefined : `${code} for ${timeoutMs} ms`;
+          return COMPLETED_CODES.includes(code) ? undefined : `${code} for ${timeoutMs} ms`;
         });
       }
-      await noneUnhandled();
+      await assertNoUnhandledRejections();
     }));
 }
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

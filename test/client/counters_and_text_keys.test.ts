@@ -11,7 +11,7 @@ test.before(async () => {
 });
 test.after(() => store.close());
 
-async function refusal(call: () => Promise<unknown>): Promise<string> {
+async function rejectionOf(call: () => Promise<unknown>): Promise<string> {
   try {
     await call();
   } catch (error) {
@@ -36,10 +36,10 @@ test('many add to one counter, and each is told a sum of its own', async () => {
 test('what is no number is refused, and what can be added beside it is added', async () => {
   await store.put('name', 'Ada');
   assert.match(
-    await refusal(() => store.increment('name')),
+    await rejectionOf(() => store.increment('name')),
     /INVALID_ARGUMENT: .*"name" is no whole number: "Ada"/,
   );
-  assert.match(await refusal(() => store.increment('n', { by: 0.5 })), /by is 0.5/);
+  assert.match(await rejectionOf(() => store.increment('n', { by: 0.5 })), /by is 0.5/);
   const [large, small] = await Promise.allSettled([
     store.increment('n', { by: Number.MAX_SAFE_INTEGER }),
     store.increment('n', { by: 5 }),
@@ -48,7 +48,7 @@ test('what is no number is refused, and what can be added beside it is added', a
   assert.is(small!.status, 'rejected');
   assert.is(await store.increment('n', { by: 1 - Number.MAX_SAFE_INTEGER }), 1);
   const ofOthers: object = { ttl: 5 };
-  assert.match(await refusal(() => store.increment('n', ofOthers)), /ttlMs is meant/);
+  assert.match(await rejectionOf(() => store.increment('n', ofOthers)), /ttlMs is meant/);
 });
 
 test('a counter keeps its lease; one that expires by itself is not made to last by accident', async () => {
@@ -57,7 +57,7 @@ test('a counter keeps its lease; one that expires by itself is not made to last 
   assert.is(await store.increment('leased'), 2);
   assert.is((await store.getEntry('leased'))!.lease, id);
   assert.is(await store.increment('window', { ttlMs: 60_000 }), 1);
-  assert.match(await refusal(() => store.increment('window')), /the key expires: say with ttlMs/);
+  assert.match(await rejectionOf(() => store.increment('window')), /the key expires: say with ttlMs/);
   assert.is(await store.increment('window', { ttlMs: 0 }), 2);
   assert.is((await store.getEntry('window'))!.expiresAtMs, undefined);
 });
@@ -83,12 +83,12 @@ test('keys are text wherever they are read, and one that is none is refused', as
   assert.is((await texts.getEntry('\ufffd'))!.key, '\ufffd');
   await texts.put(Uint8Array.of(0xff), 'bytes');
   assert.match(
-    await refusal(() => texts.getEntry(Uint8Array.of(0xff))),
+    await rejectionOf(() => texts.getEntry(Uint8Array.of(0xff))),
     /UNSUPPORTED: .*bytes ff is no text/,
   );
   await texts.close();
   const otherKeys = { memory: true, keys: 'latin1' } as unknown as { memory: true };
-  assert.match(await refusal(() => open(otherKeys)), /keys is "latin1", allowed: "utf8"/);
+  assert.match(await rejectionOf(() => open(otherKeys)), /keys is "latin1", allowed: "utf8"/);
 });
 
 test.run();

@@ -8,7 +8,7 @@ import { jsonCodec } from '../../src/client/codecs.ts';
 import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
 import { KvError } from '../../src/errors.ts';
-import { type OneServer, startOneServer } from '../api/conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
 import { text } from '../bytes.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
@@ -16,11 +16,11 @@ import { until } from '../waiting.ts';
 
 const keys = (entries: readonly KeyEntry<unknown>[]): string => entries.map(({ key }) => text(key)).join(' ');
 
-let one: OneServer;
+let one: TestServer;
 const stores: { readonly name: string; readonly store: Store }[] = [];
 
 test.before(async () => {
-  one = await startOneServer();
+  one = await startTestServer();
   stores.push({ name: 'embedded', store: one.embedded() });
   stores.push({ name: 'cluster', store: await connect({ endpoints: [one.tcp] }) });
 });
@@ -31,7 +31,7 @@ test.after(async () => {
 });
 
 /** Defines a test that runs on both kinds of store, each with its own key prefix. */
-function onBoth(name: string, run: (store: Store, prefix: string) => Promise<void>): void {
+function testOnBothStores(name: string, run: (store: Store, prefix: string) => Promise<void>): void {
   test(name, async () => {
     for (const { name: kind, store } of stores) {
       try {
@@ -45,7 +45,7 @@ function onBoth(name: string, run: (store: Store, prefix: string) => Promise<voi
 }
 
 /** Writes the keys a to e with the values 5 to 1. Key a is written last, and c twice. */
-async function five(store: Store, prefix: string): Promise<number[]> {
+async function putFiveKeys(store: Store, prefix: string): Promise<number[]> {
   const revisions: number[] = [];
   const write = async (name: string, value: string): Promise<void> => {
     revisions.push((await store.put(prefix + name, value)).revision);
@@ -55,8 +55,8 @@ async function five(store: Store, prefix: string): Promise<number[]> {
   return revisions;
 }
 
-onBoth('ranges are sorted, limited, filtered and counted', async (store, prefix) => {
-  const revisions = await five(store, prefix);
+testOnBothStores('ranges are sorted, limited, filtered and counted', async (store, prefix) => {
+  const revisions = await putFiveKeys(store, prefix);
   const all = await store.range({ prefix });
   assert.is(keys(all.entries).replaceAll(prefix, ''), 'a b c d e');
   assert.equal([all.more, all.count, all.revision], [false, 5, revisions[5]]);
@@ -93,7 +93,7 @@ onBoth('ranges are sorted, limited, filtered and counted', async (store, prefix)
   assert.is(await store.count({ key: `${prefix}x` }), 0);
 });
 
-onBoth(
+testOnBothStores(
   'entries without values have none, also where a codec could not read nothing',
   async (store, prefix) => {
     const typed = store.withCodec(jsonCodec<{ n: number }>());
@@ -109,7 +109,7 @@ onBoth(
   },
 );
 
-onBoth('what makes no sense is refused before it is sent', async (store, prefix) => {
+testOnBothStores('what makes no sense is refused before it is sent', async (store, prefix) => {
   const refused = (promise: Promise<unknown>): Promise<KvError> => rejects(promise, 'INVALID_ARGUMENT');
   await refused(store.range({ limit: 0 }));
   await refused(store.range({ limit: 1.5 }));
@@ -150,10 +150,10 @@ onBoth('what makes no sense is refused before it is sent', async (store, prefix)
   assert.is(await store.get(`${prefix}deep`), undefined);
 });
 
-onBoth(
+testOnBothStores(
   'transactions nest, read ranges, compare ranges and leases, and tell what they replaced',
   async (store, prefix) => {
-    await five(store, prefix);
+    await putFiveKeys(store, prefix);
     const key = (name: string): string => prefix + name;
     const answer = await store.txn({
       compare: [
@@ -221,7 +221,7 @@ onBoth(
   },
 );
 
-onBoth('the past is read by revision and by time, by every read', async (store, prefix) => {
+testOnBothStores('the past is read by revision and by time, by every read', async (store, prefix) => {
   const key = `${prefix}k`;
   await store.put(key, 'old');
   const before = one.server.service.status().revision;
@@ -262,7 +262,7 @@ async function timeOf(store: Store, revision: number): Promise<number> {
   }
 }
 
-onBoth('a scan of the past goes on where it began, page after page', async (store, prefix) => {
+testOnBothStores('a scan of the past goes on where it began, page after page', async (store, prefix) => {
   const written: { type: 'put'; key: string; value: string }[] = [];
   for (let i = 0; i < 2_500; i++)
     written.push({ type: 'put', key: `${prefix}${String(i).padStart(5, '0')}`, value: 'v' });

@@ -19,8 +19,8 @@ async function first(iterable: AsyncIterable<unknown>): Promise<unknown> {
 }
 
 /** Counter for unique names and ids. */
-let lastName = 0;
-const fresh = (): string => `n${++lastName}`;
+let nameCounter = 0;
+const uniqueName = (): string => `n${++nameCounter}`;
 
 const data: StoreCall[] = [
   { name: 'get', run: (kv, options) => kv.get('k', options) },
@@ -69,12 +69,16 @@ const leases: StoreCall[] = [
   },
   { name: 'leases.timeToLive', run: (kv, options) => kv.leases.timeToLive(2n, options) },
   { name: 'leases.list', run: (kv, options) => kv.leases.list(options) },
-  { name: 'lock', writes: true, run: async (kv, options) => (await kv.lock(fresh(), options)).release() },
+  {
+    name: 'lock',
+    writes: true,
+    run: async (kv, options) => (await kv.lock(uniqueName(), options)).release(),
+  },
   { name: 'lock of another', writes: true, waits: true, run: (kv, options) => kv.lock('held', options) },
   {
     name: 'election.campaign',
     writes: true,
-    run: async (kv, options) => (await kv.election(fresh()).campaign('me', options)).resign(),
+    run: async (kv, options) => (await kv.election(uniqueName()).campaign('me', options)).resign(),
   },
   { name: 'election.leader', run: (kv, options) => kv.election('e').leader(options) },
   {
@@ -91,8 +95,12 @@ const admin: StoreCall[] = [
   { name: 'auth.user', run: (kv, options) => kv.auth.user('u', options) },
   { name: 'auth.roles', run: (kv, options) => kv.auth.roles(options) },
   { name: 'auth.role', run: (kv, options) => kv.auth.role('r', options) },
-  { name: 'auth.addUser', writes: true, run: (kv, options) => kv.auth.addUser(fresh(), undefined, options) },
-  { name: 'auth.addRole', writes: true, run: (kv, options) => kv.auth.addRole(fresh(), options) },
+  {
+    name: 'auth.addUser',
+    writes: true,
+    run: (kv, options) => kv.auth.addUser(uniqueName(), undefined, options),
+  },
+  { name: 'auth.addRole', writes: true, run: (kv, options) => kv.auth.addRole(uniqueName(), options) },
   { name: 'auth.grantRole', writes: true, run: (kv, options) => kv.auth.grantRole('u', 'r', options) },
   {
     name: 'auth.grant',

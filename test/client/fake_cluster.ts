@@ -63,6 +63,6 @@ export function memberOf({ service, proxy }: FakeNode): MemberInfo {
 }
 
 /** Issues reads until the client connects to `node`, which is not its initial endpoint. */
-export async function connectedTo(kv: Store, node: FakeNode): Promise<void> {
+export async function waitForConnection(kv: Store, node: FakeNode): Promise<void> {
   while (node.door.connections() === 0) await kv.get('any', { level: 'eventual' });
 }

@@ -14,13 +14,13 @@ import { test } from '../suite.ts';
 const TTL_MS = 9_000;
 
 /** A test environment with a manually advanced clock. */
-class World {
+class KeeperFixture {
   nowMs = 1_000;
-  readonly asked: { readonly atMs: number; readonly timeoutMs: number | undefined }[] = [];
+  readonly renewals: { readonly atMs: number; readonly timeoutMs: number | undefined }[] = [];
   answer: () => Promise<{ revision: number; ttlMs: number }> = async () => ({ revision: 1, ttlMs: TTL_MS });
   readonly closed = new AbortController();
   readonly #timers = new Map<number, { readonly atMs: number; readonly run: () => void }>();
-  #last = 0;
+  #lastTimerId = 0;
 
   get timers(): number {
     return this.#timers.size;
@@ -29,7 +29,7 @@ class World {
   keeper(ttlMs = TTL_MS): LeaseKeeper {
     const calls: LeaseCalls = {
       keepAlive: (_lease, { timeoutMs }) => {
-        this.asked.push({ atMs: this.nowMs, timeoutMs });
+        this.renewals.push({ atMs: this.nowMs, timeoutMs });
         return this.answer();
       },
       timeToLive: () => Promise.reject(new Error('not asked')),
@@ -40,7 +40,7 @@ class World {
   }
 
   /** Advances the clock to `endMs` and runs all due timers, including those scheduled on the way. */
-  async until(endMs: number): Promise<void> {
+  async advanceTo(endMs: number): Promise<void> {
     for (;;) {
       await new Promise((resolve) => setImmediate(resolve));
       const due = [...this.#timers].sort(([, a], [, b]) => a.atMs - b.atMs)[0];
@@ -63,7 +63,7 @@ class World {
         after: (delayMs, run) => {
           // Node fires timers with a longer delay immediately.
           assert.ok(delayMs < 2 ** 31, `a timer of ${delayMs} ms`);
-          const id = ++this.#last;
+          const id = ++this.#lastTimerId;
           this.#timers.set(id, { atMs: this.nowMs + delayMs, run });
           return { cancel: () => void this.#timers.delete(id) };
         },
@@ -77,60 +77,62 @@ function codeOf({ signal }: LeaseKeeper): ErrorCode | undefined {
 }
 
 test('it renews three times in a life, until it is closed', async () => {
-  const world = new World();
+  const world = new KeeperFixture();
   const keeper = world.keeper();
-  await world.until(1_000 + 10 * TTL_MS);
-  assert.is(world.asked.length, 30);
-  assert.is(world.asked[0]?.atMs, 1_000 + TTL_MS / 3);
+  await world.advanceTo(1_000 + 10 * TTL_MS);
+  assert.is(world.renewals.length, 30);
+  assert.is(world.renewals[0]?.atMs, 1_000 + TTL_MS / 3);
   assert.not(keeper.signal.aborted);
   keeper[Symbol.dispose]();
   assert.is(world.timers, 0);
-  await world.until(1_000 + 20 * TTL_MS);
-  assert.is(world.asked.length, 30);
+  await world.advanceTo(1_000 + 20 * TTL_MS);
+  assert.is(world.renewals.length, 30);
   assert.not(keeper.signal.aborted);
 });
 
 test('renewals that fail are tried again; the loss is told before the lease can have ended, with the reason', async () => {
-  const world = new World();
+  const world = new KeeperFixture();
   const keeper = world.keeper();
   const cause = new KvError('UNAVAILABLE', 'cut off');
   world.answer = () => Promise.reject(cause);
   const lastMs = 1_000 + TTL_MS * 0.98;
-  await world.until(lastMs - 1);
-  assert.ok(world.asked.length >= 10);
-  assert.ok(world.asked.every(({ atMs, timeoutMs = 0 }) => timeoutMs >= 1 && atMs + timeoutMs <= lastMs + 1));
+  await world.advanceTo(lastMs - 1);
+  assert.ok(world.renewals.length >= 10);
+  assert.ok(
+    world.renewals.every(({ atMs, timeoutMs = 0 }) => timeoutMs >= 1 && atMs + timeoutMs <= lastMs + 1),
+  );
   assert.not(keeper.signal.aborted);
-  await world.until(lastMs);
+  await world.advanceTo(lastMs);
   assert.is(codeOf(keeper), 'LEASE_EXPIRED');
   assert.is((keeper.signal.reason as KvError).cause, cause);
   assert.is(world.timers, 0);
 });
 
 test('one renewal that comes through is enough; its time counts from when it was sent', async () => {
-  const world = new World();
+  const world = new KeeperFixture();
   const keeper = world.keeper();
   let answer: (value: { revision: number; ttlMs: number }) => void = () => undefined;
   world.answer = () =>
     new Promise((resolve) => {
       answer = resolve;
     });
-  await world.until(1_000 + TTL_MS / 2);
-  const sentMs = world.asked[0]?.atMs ?? 0;
+  await world.advanceTo(1_000 + TTL_MS / 2);
+  const sentMs = world.renewals[0]?.atMs ?? 0;
   answer({ revision: 1, ttlMs: TTL_MS });
-  await world.until(sentMs + TTL_MS * 0.98 - 1);
+  await world.advanceTo(sentMs + TTL_MS * 0.98 - 1);
   assert.not(keeper.signal.aborted);
-  await world.until(sentMs + TTL_MS * 0.98);
+  await world.advanceTo(sentMs + TTL_MS * 0.98);
   assert.is(codeOf(keeper), 'LEASE_EXPIRED');
   answer({ revision: 1, ttlMs: TTL_MS });
-  await world.until(world.nowMs + TTL_MS);
+  await world.advanceTo(world.nowMs + TTL_MS);
   assert.is(world.timers, 0, 'an answer that comes later changes nothing');
 });
 
 test('a lease that the store knows no more is lost at once, and so is all with a store that closes', async () => {
-  const world = new World();
+  const world = new KeeperFixture();
   const gone = world.keeper();
   world.answer = async () => ({ revision: 1, ttlMs: 0 });
-  await world.until(1_000 + TTL_MS / 3);
+  await world.advanceTo(1_000 + TTL_MS / 3);
   assert.is(codeOf(gone), 'LEASE_EXPIRED');
   const kept = world.keeper();
   world.closed.abort();
@@ -140,12 +142,12 @@ test('a lease that the store knows no more is lost at once, and so is all with a
 });
 
 test('a lease of years is kept alive, with timers that Node can have', async () => {
-  const world = new World();
+  const world = new KeeperFixture();
   const ttlMs = 9_000_000_000_000;
   const keeper = world.keeper(ttlMs);
   world.answer = async () => ({ revision: 1, ttlMs });
-  await world.until(1_000 + 2 ** 33);
-  assert.ok(world.asked.length >= 3);
+  await world.advanceTo(1_000 + 2 ** 33);
+  assert.ok(world.renewals.length >= 3);
   assert.not(keeper.signal.aborted);
   keeper.close();
   assert.is(world.timers, 0);

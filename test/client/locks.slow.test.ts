@@ -26,7 +26,7 @@ async function withLab(run: (lab: ClusterLab) => Promise<void>, nodes = 1): Prom
   }
 }
 
-function lossOf(signal: AbortSignal): ErrorCode | undefined {
+function abortCodeOf(signal: AbortSignal): ErrorCode | undefined {
   return signal.reason instanceof KvError ? signal.reason.code : undefined;
 }
 
@@ -80,7 +80,7 @@ test('a lease that is kept alive stays; closed, it ends; revoked by another, its
     const lost = await store.leases.keepAlive(other.id);
     await store.leases.revoke(other.id);
     await until(() => lost.signal.aborted, 'the loss');
-    assert.is(lossOf(lost.signal), 'LEASE_EXPIRED');
+    assert.is(abortCodeOf(lost.signal), 'LEASE_EXPIRED');
   });
 });
 
@@ -163,7 +163,7 @@ test('a lock is lost with its lease, or its key, and the holder hears of it at o
     assert.ok(await pending(second));
     await store.leases.revoke(first.lease);
     await until(() => first.signal.aborted, 'the loss');
-    assert.is(lossOf(first.signal), 'LEASE_EXPIRED');
+    assert.is(abortCodeOf(first.signal), 'LEASE_EXPIRED');
     const next = await second;
     await store.delete(next.key);
     await until(() => next.signal.aborted, 'the second loss');
@@ -217,7 +217,7 @@ test('who is cut off hears of the loss before the store gives the lock to anothe
     const next = await (await lab.leader()).store.lock('l', { ttlMs: 1_000 });
     const gainedMs = testPorts.clock.wallMs();
     assert.ok((await lossMs) <= gainedMs, 'the loss is told first');
-    assert.is(lossOf(lock.signal), 'LEASE_EXPIRED');
+    assert.is(abortCodeOf(lock.signal), 'LEASE_EXPIRED');
     assert.ok(next.fence > lock.fence);
     await next.release();
   }, 3);
@@ -281,7 +281,7 @@ test('closing the store ends what stands on its leases', async () => {
     const waiting = codeOf(store.lock('l'));
     assert.ok(await pending(waiting));
     await store.close();
-    assert.is(lossOf(lock.signal), 'CLOSED');
+    assert.is(abortCodeOf(lock.signal), 'CLOSED');
     assert.is(await waiting, 'CLOSED');
     assert.is(await codeOf(store.lock('l')), 'CLOSED');
   });

@@ -38,7 +38,7 @@ async function keysOf(entries: AsyncIterable<{ readonly key: Uint8Array }>): Pro
 
 const removal = (bounds: object): Loose => ({ then: [{ type: 'deleteRange', ...bounds }] });
 
-const REFUSED: readonly [call: (loose: Loose) => unknown, says: string][] = [
+const REJECTED_CASES: readonly [call: (loose: Loose) => unknown, says: string][] = [
   [(s) => s.txn(removal({ prefixx: 'k1' })), 'knows no prefixx: prefix is meant'],
   [(s) => s.txn(removal({ prefix: undefined })), "all keys are { prefix: '' }"],
   [(s) => s.deleteRange({ prefxi: 'k1' }), 'deleteRange knows no prefxi: prefix is meant'],
@@ -65,7 +65,7 @@ const REFUSED: readonly [call: (loose: Loose) => unknown, says: string][] = [
 ];
 
 test('misspelt options, and those of other stores, are refused with the word that is meant', async () => {
-  for (const [call, says] of REFUSED) {
+  for (const [call, says] of REJECTED_CASES) {
     const error = await Promise.resolve(call(store)).then(
       () => undefined,
       (thrown: unknown) => thrown,

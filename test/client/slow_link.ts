@@ -38,7 +38,7 @@ class SlowStream implements ByteStream {
   peer!: SlowStream;
   readonly #process: SimProcess;
   readonly #link: { rate: number };
-  readonly #carried: (sizeBytes: number) => void;
+  readonly #onDelivered: (sizeBytes: number) => void;
   readonly #listeners = new Map<string, ((value: never) => void)[]>();
   #queue: Uint8Array[] = [];
   #busy = false;
@@ -47,7 +47,7 @@ class SlowStream implements ByteStream {
   constructor(process: SimProcess, link: { rate: number }, carried: (sizeBytes: number) => void) {
     this.#process = process;
     this.#link = link;
-    this.#carried = carried;
+    this.#onDelivered = carried;
   }
 
   on(event: string, listener: (value: never) => void): this {
@@ -58,21 +58,21 @@ class SlowStream implements ByteStream {
   write(bytes: Uint8Array): void {
     for (let at = 0; at < bytes.length; at += CHUNK_BYTES)
       this.#queue.push(new Uint8Array(bytes.subarray(at, at + CHUNK_BYTES)));
-    this.#carry();
+    this.#transmit();
   }
 
   end(passedOn?: () => void): void {
     this.#ending = true;
     if (passedOn !== undefined) this.on('passedOn', passedOn);
-    this.#carry();
+    this.#transmit();
   }
 
   destroy(): void {
     if (this.destroyed) return;
     this.destroyed = true;
     this.#process.after(0, () => {
-      this.#tell('close');
-      if (!this.peer.destroyed) this.peer.#tell('end');
+      this.#emit('close');
+      if (!this.peer.destroyed) this.peer.#emit('end');
       this.peer.destroy();
     });
   }
@@ -80,12 +80,12 @@ class SlowStream implements ByteStream {
   pause(): void {}
   resume(): void {}
 
-  #carry(): void {
+  #transmit(): void {
     if (this.#busy || this.destroyed) return;
     const next = this.#queue[0];
     if (next === undefined) {
       if (!this.#ending) return;
-      this.#tell('passedOn');
+      this.#emit('passedOn');
       this.destroy();
       return;
     }
@@ -95,14 +95,14 @@ class SlowStream implements ByteStream {
       this.#busy = false;
       if (this.#link.rate > 0) {
         this.#queue.shift();
-        this.#carried(next.length);
-        if (!this.peer.destroyed) this.peer.#tell('data', next);
+        this.#onDelivered(next.length);
+        if (!this.peer.destroyed) this.peer.#emit('data', next);
       }
-      this.#carry();
+      this.#transmit();
     });
   }
 
-  #tell(event: string, value?: Uint8Array): void {
+  #emit(event: string, value?: Uint8Array): void {
     for (const listener of this.#listeners.get(event) ?? []) listener(value as never);
   }
 }

@@ -15,7 +15,7 @@ import { realPorts } from '../../src/real_ports.ts';
 import type { SnapshotStream } from '../../src/service/service.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { saveSnapshot } from '../../src/storage/snapshot/save_snapshot.ts';
-import { startOneServer } from '../api/conformance/one_server.ts';
+import { startTestServer } from '../api/conformance/one_server.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
@@ -46,7 +46,7 @@ function chunksOf(count: number, onChunk: (at: number) => void | Promise<void>):
 
 test('a snapshot of a running store, in this process and over TCP, restores to the same store', () =>
   inDirectory(async (directory) => {
-    const one = await startOneServer();
+    const one = await startTestServer();
     try {
       const stores = [one.embedded(), await connect({ endpoints: [one.tcp] })];
       for (let i = 0; i < 300; i++) await stores[0]!.put(`k${i}`, 'v'.repeat(i * 10));

@@ -8,12 +8,12 @@ import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { jsonCodec } from '../../src/client/codecs.ts';
 import { connectWith } from '../../src/client/connect.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
-import { SOME_ALARM, SOME_HASH, SOME_UPGRADE } from '../api/fake_maintenance.ts';
+import { SAMPLE_ALARM, SAMPLE_HASH, SAMPLE_UPGRADE } from '../api/fake_maintenance.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { connectedTo, type FakeNode, withCluster } from './fake_cluster.ts';
+import { type FakeNode, waitForConnection, withCluster } from './fake_cluster.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
 useVirtualTime({ paced: true });
@@ -52,7 +52,7 @@ test('a scan of many pages is complete, in both directions, and survives the los
     const kv = await open();
     const names = Array.from({ length: 2500 }, (_, i) => `k${String(i).padStart(4, '0')}`);
     await kv.batch(names.map((key) => ({ type: 'put' as const, key, value: key })));
-    await connectedTo(kv, nodes[1]!);
+    await waitForConnection(kv, nodes[1]!);
     const seen: string[] = [];
     for await (const { key } of kv.scan({ prefix: 'k' })) {
       if (seen.length === 500) nodes[0]!.proxy.cut();
@@ -70,7 +70,7 @@ test('a scan of many pages is complete, in both directions, and survives the los
 test('watches end when another cluster answers in place of theirs, as after a restore', () =>
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
-    await connectedTo(kv, nodes[1]!);
+    await waitForConnection(kv, nodes[1]!);
     const watching = failureOf(
       (async () => {
         for await (const event of kv.watch({ prefix: '' })) assert.is(Buffer.from(event.key).toString(), 'a');
@@ -369,16 +369,16 @@ test('the admin client speaks every administrative request', () =>
     assert.is((await admin.memberPromote(9)).leader, 1);
     assert.is((await admin.memberRemove(8)).leader, 1);
     assert.is(await admin.moveLeader(3), 3);
-    assert.equal(await admin.upgradeStatus(), SOME_UPGRADE);
+    assert.equal(await admin.upgradeStatus(), SAMPLE_UPGRADE);
     assert.is((await admin.finishUpgrade()).waitingFor, '');
     const { maintenance: upkeep } = admin;
     assert.is(await upkeep.compact(5, { physical: true }), 6);
-    assert.equal(await upkeep.nodeHash({ revision: 7, compactRevision: 3 }), SOME_HASH);
+    assert.equal(await upkeep.nodeHash({ revision: 7, compactRevision: 3 }), SAMPLE_HASH);
     assert.equal(await upkeep.hash(), await service.clusterHash());
-    assert.equal(await upkeep.alarms(), [SOME_ALARM]);
-    const raised = await upkeep.changeAlarm('raise', SOME_ALARM);
-    assert.equal(raised, { ...SOME_ALARM, byNode: false }, 'only nodes raise alarms that pass');
-    assert.is(await upkeep.changeAlarm('clear', SOME_ALARM), undefined);
+    assert.equal(await upkeep.alarms(), [SAMPLE_ALARM]);
+    const raised = await upkeep.changeAlarm('raise', SAMPLE_ALARM);
+    assert.equal(raised, { ...SAMPLE_ALARM, byNode: false }, 'only nodes raise alarms that pass');
+    assert.is(await upkeep.changeAlarm('clear', SAMPLE_ALARM), undefined);
     const [whole, part] = await upkeep.quotas();
     assert.equal([whole!.prefix.length, [...part!.prefix]], [0, [97, 255]]);
     assert.equal([whole!.counted, part!.counted, part!.bytes, part!.keys], [false, true, 70_000, 3]);

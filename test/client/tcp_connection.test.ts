@@ -17,7 +17,7 @@ import { encodeError } from '../../src/wire/error_codec.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
-type Answer = (
+type Responder = (
   opcode: number,
   requestId: number,
   send: (opcode: number, requestId: number, write?: (w: ByteWriter) => void) => void,
@@ -45,7 +45,7 @@ function welcome(version = 1, idleTimeoutMs = 60_000, maxFrameBytes = 4096): (wr
     });
 }
 
-interface Heard {
+interface RecordedEvents {
   readonly closed: KvError[];
   readonly leaders: number[];
 }
@@ -55,8 +55,8 @@ interface Heard {
  * false.
  */
 async function withServer(
-  answer: Answer,
-  run: (connect: () => Promise<TcpConnection>, heard: Heard) => Promise<void>,
+  answer: Responder,
+  run: (connect: () => Promise<TcpConnection>, heard: RecordedEvents) => Promise<void>,
   greet = true,
 ): Promise<void> {
   const sockets = new Set<Socket>();
@@ -82,7 +82,7 @@ async function withServer(
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const address = server.address();
   if (address === null || typeof address === 'string') throw new Error('no address');
-  const heard: Heard = { closed: [], leaders: [] };
+  const heard: RecordedEvents = { closed: [], leaders: [] };
   const opened: TcpConnection[] = [];
   try {
     await run(async () => {
@@ -125,7 +125,7 @@ function call(
 }
 
 test('a greeting that is none, of another version, an error, or missing, fails the connection with its reason', async () => {
-  const greetings: [Answer, string][] = [
+  const greetings: [Responder, string][] = [
     [(_opcode, _id, send) => send(OPCODE.PONG, 0), 'UNAVAILABLE'],
     [(_opcode, _id, send) => send(OPCODE.WELCOME, 0, welcome(2)), 'UNSUPPORTED_VERSION'],
     [
@@ -141,7 +141,7 @@ test('a greeting that is none, of another version, an error, or missing, fails t
 });
 
 test('unreadable answers, unknown frames and errors of the whole connection lose it, and its calls hear so', async () => {
-  const answers: Answer[] = [
+  const answers: Responder[] = [
     (_opcode, id, send) => send(OPCODE.RESULT, id),
     (_opcode, _id, send) => send(0xee, 0),
     (_opcode, _id, send) => send(OPCODE.ERROR, 0, (w) => encodeError(w, new KvError('PROTOCOL', 'you lie'))),

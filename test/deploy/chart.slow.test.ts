@@ -12,13 +12,13 @@ import { parse } from 'yaml';
 import { unknownVariables } from '../../src/cli/config/environment.ts';
 import { requireBinaries } from '../binaries.ts';
 import { test } from '../suite.ts';
-import { type Manifest, manifestsIn, ROOT, render, runHelm, typeErrors } from './chart.ts';
+import { type Manifest, parseManifests, ROOT, render, runHelm, typeErrors } from './chart.ts';
 
-const PLAIN = 'deploy/kubernetes/kvorum.yaml';
+const PLAIN_MANIFESTS_PATH = 'deploy/kubernetes/kvorum.yaml';
 /** Matches Helm's own comments and labels, which do not belong in the plain manifests. */
-const HELMS_OWN = /^(?:# Source: .*|.*app\.kubernetes\.io\/managed-by: Helm|.*helm\.sh\/chart: .*)\n/gm;
+const HELM_METADATA = /^(?:# Source: .*|.*app\.kubernetes\.io\/managed-by: Helm|.*helm\.sh\/chart: .*)\n/gm;
 
-const ALL = {
+const FULL_VALUES = {
   replicas: 5,
   rejoin: [1],
   settings: { node: { historyHours: 24 } },
@@ -44,7 +44,7 @@ const ALL = {
   priorityClassName: 'stores',
   podAnnotations: { a: 'b' },
 };
-const SMALL = {
+const SMALL_VALUES = {
   founders: 1,
   replicas: 1,
   fullnameOverride: 'store',
@@ -55,20 +55,20 @@ const SMALL = {
 
 const helm = requireBinaries(['helm'])?.helm;
 
-function named(manifests: readonly Manifest[], kind: string, name: string): Manifest {
+function findManifest(manifests: readonly Manifest[], kind: string, name: string): Manifest {
   const found = manifests.find((one) => one.kind === kind && one.metadata.name === name);
   assert.ok(found, `${kind} ${name}`);
   return found!;
 }
 
 const nodesOf = (manifests: readonly Manifest[], name = 'kvorum'): StatefulSet =>
-  named(manifests, 'StatefulSet', name) as StatefulSet;
+  findManifest(manifests, 'StatefulSet', name) as StatefulSet;
 
 const variablesOf = (set: StatefulSet): EnvVar[] => set.spec!.template.spec!.containers[0]!.env!;
 
 test('several sets of values give manifests that lint, have the types of Kubernetes, and name settings that exist', () => {
   if (helm === undefined) return;
-  const rendered = [{}, ALL, SMALL].map((values) => {
+  const rendered = [{}, FULL_VALUES, SMALL_VALUES].map((values) => {
     const lint = runHelm(helm, 'lint', values);
     assert.is(lint.status, 0, lint.output);
     return render(helm, values);
@@ -109,8 +109,8 @@ test('the chart has the alerts of Prometheus, and names the job that they look f
   );
   assert.ok(rules === copy, 'the alerts have changed: run deploy/kubernetes/render.sh');
   if (helm === undefined) return;
-  const manifests = render(helm, ALL);
-  const { groups } = named(manifests, 'PrometheusRule', 'kvorum')['spec'] as { groups: object[] };
+  const manifests = render(helm, FULL_VALUES);
+  const { groups } = findManifest(manifests, 'PrometheusRule', 'kvorum')['spec'] as { groups: object[] };
   assert.is(groups.length, parse(rules!).groups.length);
   const monitors = ['ServiceMonitor', 'PodMonitor'].map((kind) => manifests.find((one) => one.kind === kind));
   assert.match(JSON.stringify(monitors[0]), /"replacement":"kvorum-stores-kvorum"/);
@@ -121,17 +121,17 @@ test('the chart has the alerts of Prometheus, and names the job that they look f
 test('the plain manifests are the chart with its defaults', () => {
   if (helm === undefined) return;
   const { output } = runHelm(helm, 'template');
-  const plain = readFileSync(join(ROOT, PLAIN), 'utf8');
+  const plain = readFileSync(join(ROOT, PLAIN_MANIFESTS_PATH), 'utf8');
   const made = plain.replace(/^(?:#.*\n)+/, '').trim();
   assert.ok(
-    made === output.replaceAll(HELMS_OWN, '').trim(),
+    made === output.replaceAll(HELM_METADATA, '').trim(),
     'the chart has changed: run deploy/kubernetes/render.sh',
   );
   assert.not.match(plain, /stores/, 'they can be applied in any namespace');
 });
 
 test('what breaks clusters of this kind is not there: membership in hooks, nodes that wait for each other, names that move', () => {
-  const { spec } = nodesOf(manifestsIn(readFileSync(join(ROOT, PLAIN), 'utf8')));
+  const { spec } = nodesOf(parseManifests(readFileSync(join(ROOT, PLAIN_MANIFESTS_PATH), 'utf8')));
   assert.is(spec!.podManagementPolicy, 'Parallel');
   const pod = spec!.template.spec!;
   const [container] = pod.containers;
@@ -141,8 +141,8 @@ test('what breaks clusters of this kind is not there: membership in hooks, nodes
   assert.is(container!.startupProbe!.httpGet!.path, '/startupz');
   assert.is(container!.livenessProbe!.httpGet!.path, '/livez');
   assert.is(container!.readinessProbe!.httpGet!.path, '/readyz');
-  const manifests = manifestsIn(readFileSync(join(ROOT, PLAIN), 'utf8'));
-  const peers = named(manifests, 'Service', spec!.serviceName)['spec'];
+  const manifests = parseManifests(readFileSync(join(ROOT, PLAIN_MANIFESTS_PATH), 'utf8'));
+  const peers = findManifest(manifests, 'Service', spec!.serviceName)['spec'];
   assert.equal(
     [
       (peers as { clusterIP: string }).clusterIP,
@@ -150,14 +150,16 @@ test('what breaks clusters of this kind is not there: membership in hooks, nodes
     ],
     ['None', true],
   );
-  const budget = named(manifests, 'PodDisruptionBudget', 'kvorum')['spec'] as { maxUnavailable: number };
+  const budget = findManifest(manifests, 'PodDisruptionBudget', 'kvorum')['spec'] as {
+    maxUnavailable: number;
+  };
   assert.is(budget.maxUnavailable, 1);
 });
 
 test('only pods that are named may join: those beyond the founders, and founders that were replaced', () => {
   if (helm === undefined) return;
   const joining = (values: object): unknown =>
-    named(render(helm, values), 'ConfigMap', 'kvorum-join')['data'];
+    findManifest(render(helm, values), 'ConfigMap', 'kvorum-join')['data'];
   const through = 'kvorum.stores.svc:7400';
   assert.equal(joining({}), {});
   assert.equal(joining({ replicas: 2 }), {});

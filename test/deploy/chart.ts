@@ -10,7 +10,7 @@ export const CHART = join(ROOT, 'deploy/helm/kvorum');
 const LIMIT_MS = 60_000;
 
 /** Maps each API version in the chart to its module in `kubernetes-types`. */
-const TYPES: Readonly<Record<string, string>> = {
+const TYPE_MODULES: Readonly<Record<string, string>> = {
   v1: 'core/v1',
   'apps/v1': 'apps/v1',
   'policy/v1': 'policy/v1',
@@ -24,13 +24,13 @@ export interface Manifest {
   readonly [field: string]: unknown;
 }
 
-export interface Run {
+export interface HelmResult {
   readonly status: number | null;
   readonly output: string;
 }
 
 /** @param values the contents of the `--values` file */
-export function runHelm(helm: string, command: 'lint' | 'template', values: object = {}): Run {
+export function runHelm(helm: string, command: 'lint' | 'template', values: object = {}): HelmResult {
   const home = mkdtempSync(join(ROOT, 'build/helm-'));
   try {
     const file = join(home, 'values.json');
@@ -49,10 +49,10 @@ export function runHelm(helm: string, command: 'lint' | 'template', values: obje
 export function render(helm: string, values: object = {}): Manifest[] {
   const { status, output } = runHelm(helm, 'template', values);
   if (status !== 0) throw new Error(output);
-  return manifestsIn(output);
+  return parseManifests(output);
 }
 
-export const manifestsIn = (text: string): Manifest[] =>
+export const parseManifests = (text: string): Manifest[] =>
   parseAllDocuments(text).flatMap((document) => {
     if (document.errors.length > 0) throw document.errors[0];
     const value: unknown = document.toJS();
@@ -68,7 +68,7 @@ export function typeErrors(manifests: readonly Manifest[]): string {
   mkdirSync(folder, { recursive: true });
   try {
     const constants = manifests.flatMap((manifest, at) => {
-      const types = TYPES[manifest.apiVersion];
+      const types = TYPE_MODULES[manifest.apiVersion];
       if (types === undefined) return [];
       const name = `${manifest.kind}${at}`;
       return [

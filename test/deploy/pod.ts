@@ -16,7 +16,7 @@ const NAMESPACE = 'stores';
 const ANY_HOST = '0.0.0.0';
 
 /** A script that lets Node.js in a pod resolve the cluster's DNS names. */
-const HOSTS = `
+const DNS_SHIM = `
 import dns from 'node:dns';
 import { syncBuiltinESMExports } from 'node:module';
 const names = JSON.parse(process.env.POD_ADDRESSES);
@@ -37,8 +37,8 @@ export interface Pods {
 }
 
 /** Returns true if the image's user can read and enter `path` and all its parents. */
-const isReachable = (path: string): boolean =>
-  (statSync(path).mode & 0o005) === 0o005 && (path === '/' || isReachable(dirname(path)));
+const isWorldAccessible = (path: string): boolean =>
+  (statSync(path).mode & 0o005) === 0o005 && (path === '/' || isWorldAccessible(dirname(path)));
 
 /** Writes a secret as the kubelet does: readable by the pod's group, but not by others. */
 export function writeSecret(folder: string, files: Readonly<Record<string, string>>, group: number): void {
@@ -50,7 +50,7 @@ export function writeSecret(folder: string, files: Readonly<Record<string, strin
   }
 }
 
-const isRoot = process.getuid?.() === 0 && isReachable(dirname(process.execPath));
+const isRoot = process.getuid?.() === 0 && isWorldAccessible(dirname(process.execPath));
 const hasNamespaces = isRoot && spawnSync('unshare', ['--pid', '--fork', 'true']).status === 0;
 
 export class Pod {
@@ -134,7 +134,7 @@ export class Pod {
   #environment({ env = [], volumeMounts = [] }: Container): Record<string, string> {
     const { image, set } = this.#pods;
     const hosts = join(image.root, 'hosts.mjs');
-    writeFileSync(hosts, HOSTS);
+    writeFileSync(hosts, DNS_SHIM);
     const peers = `${set.spec!.serviceName}.${NAMESPACE}.svc`;
     const names = Array.from({ length: 10 }, (_, i) => [
       `${set.metadata!.name}-${i}.${peers}`,

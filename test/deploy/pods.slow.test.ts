@@ -15,13 +15,13 @@ import { requireBinaries } from '../binaries.ts';
 import { statusOf, whenTestEnds } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
-import { type Manifest, manifestsIn, ROOT, render } from './chart.ts';
+import { type Manifest, parseManifests, ROOT, render } from './chart.ts';
 import { type Image, makeImage } from './image.ts';
 import { Pod, writeSecret } from './pod.ts';
 
-const PLAIN = join(ROOT, 'deploy/kubernetes/kvorum.yaml');
+const PLAIN_MANIFESTS_PATH = join(ROOT, 'deploy/kubernetes/kvorum.yaml');
 
-const THROUGH = 'kvorum.stores.svc:7400';
+const JOIN_ENDPOINT = 'kvorum.stores.svc:7400';
 
 interface Cluster {
   readonly pods: readonly Pod[];
@@ -49,11 +49,11 @@ function clusterOf(manifests: readonly Manifest[], count: number): Cluster {
     image,
     files,
     graceMs: set.spec!.template.spec!.terminationGracePeriodSeconds! * 1_000,
-    mayJoin: (pod) => writeFileSync(join(files, 'kvorum-join', pod.name), `${THROUGH}\n`),
+    mayJoin: (pod) => writeFileSync(join(files, 'kvorum-join', pod.name), `${JOIN_ENDPOINT}\n`),
   };
 }
 
-async function ready(pod: Pod): Promise<void> {
+async function waitUntilReady(pod: Pod): Promise<void> {
   const isReady = async (): Promise<true | undefined> =>
     (await pod.probe('/readyz'))?.[0] === 200 ? true : undefined;
   await eventually(`${pod.name} is ready`, isReady).catch(async (error) => {
@@ -65,13 +65,13 @@ async function ready(pod: Pod): Promise<void> {
 test('a cluster lives through all that its pods go through', async () => {
   // Only Linux routes all of 127.0.0.0/8 to loopback.
   if (process.platform !== 'linux') return;
-  const { pods, graceMs, mayJoin } = clusterOf(manifestsIn(readFileSync(PLAIN, 'utf8')), 4);
+  const { pods, graceMs, mayJoin } = clusterOf(parseManifests(readFileSync(PLAIN_MANIFESTS_PATH, 'utf8')), 4);
   const [first, second, third, fourth] = pods as [Pod, Pod, Pod, Pod];
   const founders = [first, second, third];
   const endpoints = founders.map(({ address }) => `${address}:7400`);
 
   for (const pod of founders) pod.start();
-  for (const pod of founders) await ready(pod);
+  for (const pod of founders) await waitUntilReady(pod);
 
   await using store = await connect({ endpoints });
   let writes = 0;
@@ -91,7 +91,7 @@ test('a cluster lives through all that its pods go through', async () => {
   second.signal('SIGKILL');
   await second.ended;
   second.start();
-  await ready(second);
+  await waitUntilReady(second);
 
   const { leader } = (await statusOf(endpoints))[0]!;
   const leading = founders[leader - 1]!;
@@ -106,14 +106,14 @@ test('a cluster lives through all that its pods go through', async () => {
   assert.is(await leading.ended, 0, leading.output);
   assert.ok(performance.now() - startedMs < graceMs / 2);
   leading.start();
-  await ready(leading);
+  await waitUntilReady(leading);
 
   fourth.start();
   assert.is(await fourth.ended, 1, 'nobody has told it to join');
   assert.match(fourth.output, /none of the founders/);
   mayJoin(fourth);
   fourth.start();
-  await ready(fourth);
+  await waitUntilReady(fourth);
   await eventually('it votes', async () => {
     const own = (await statusOf([`${fourth.address}:7400`])).find(({ id }) => id === 4);
     return own?.role === 'follower' ? true : undefined;
@@ -130,7 +130,7 @@ test('a cluster lives through all that its pods go through', async () => {
   second.loseVolume();
   mayJoin(second);
   second.start();
-  await ready(second);
+  await waitUntilReady(second);
   assert.is(
     (await statusOf([`${second.address}:7400`])).find(({ endpoints: [own] }) => own?.startsWith(second.name))
       ?.id,
@@ -166,9 +166,9 @@ test('one certificate serves all pods, on all ports, and a pod that joins', asyn
   );
   const [first, second] = pods as [Pod, Pod];
   first.start();
-  await ready(first);
+  await waitUntilReady(first);
   second.start();
-  await ready(second);
+  await waitUntilReady(second);
   const endpoints = pods.map(({ address }) => `${address}:7400`);
   await connect({ endpoints, timeoutMs: 1_000 }).then(
     () => assert.unreachable('clients need TLS'),

@@ -12,7 +12,7 @@ import { isZero } from '../../src/api/grpc/protobuf/message_type.ts';
 
 export type Plain = string | number | boolean | readonly Plain[] | { readonly [name: string]: Plain };
 
-export interface Ask {
+export interface ApiRequest {
   /** Service and method: `KV/Range`. */
   readonly call: string;
   /** Field values by name. Omitted fields take their defaults. */
@@ -29,17 +29,17 @@ export interface Ask {
 }
 
 /** A server's response: a message or an error status. */
-export type Answer = { readonly message: Plain } | { readonly code: number; readonly text: string };
+export type ApiResponse = { readonly message: Plain } | { readonly code: number; readonly text: string };
 
-const REVISIONS = new Set([
+const REVISION_FIELDS = new Set([
   ...['revision', 'create_revision', 'mod_revision', 'start_revision', 'compact_revision'],
   ...['min_mod_revision', 'max_mod_revision', 'min_create_revision', 'max_create_revision'],
 ]);
 /** Fields that hold a lease id, in addition to `ID` in lease messages. */
-const LEASES = new Set(['lease']);
-const PRESENT = new Set(['cluster_id', 'member_id', 'raft_term', 'token']);
+const LEASE_FIELDS = new Set(['lease']);
+const PRESENCE_ONLY_FIELDS = new Set(['cluster_id', 'member_id', 'raft_term', 'token']);
 /** Fields that are only checked for presence, per message type. */
-const PRESENT_IN: Readonly<Record<string, ReadonlySet<string>>> = {
+const PRESENCE_ONLY_BY_TYPE: Readonly<Record<string, ReadonlySet<string>>> = {
   'etcdserverpb.Member': new Set(['ID', 'name', 'peerURLs', 'clientURLs']),
   'etcdserverpb.StatusResponse': new Set([
     ...['version', 'dbSize', 'leader', 'raftIndex', 'raftTerm', 'raftAppliedIndex', 'dbSizeInUse'],
@@ -51,13 +51,13 @@ const PRESENT_IN: Readonly<Record<string, ReadonlySet<string>>> = {
 const WITHOUT_HEADER = new Set(
   ['Alarm', 'Defragment', 'MemberList'].map((name) => `etcdserverpb.${name}Response`),
 );
-const BELOW_START = 3;
+const REVISIONS_BELOW_START = 3;
 /** With this start revision, the mapping leaves revisions unchanged. */
-export const PLAIN_START = BELOW_START;
-const CHOSEN_BY_SERVER = -1000;
+export const UNSHIFTED_START_REVISION = REVISIONS_BELOW_START;
+const FIRST_LEASE_PLACEHOLDER = -1000;
 const NO_SUCH_LEASE = 999_999n;
 /** Maximum time allowed between a lease grant and a query of its remaining TTL. */
-const PASSED_SECONDS = 120;
+const TTL_TOLERANCE_SECONDS = 120;
 
 /** Translates between one server's revisions and lease ids and their run-relative forms. */
 export class Mapping {
@@ -70,28 +70,28 @@ export class Mapping {
   }
 
   /** Registers a server-chosen lease id and returns its placeholder. */
-  granted(id: bigint): number {
+  registerLease(id: bigint): number {
     this.#leases.push(id);
-    return CHOSEN_BY_SERVER - this.#leases.length + 1;
+    return FIRST_LEASE_PLACEHOLDER - this.#leases.length + 1;
   }
 
   revisionOf(shown: number): number {
-    return shown > 0 ? shown + this.#start - BELOW_START : shown;
+    return shown > 0 ? shown + this.#start - REVISIONS_BELOW_START : shown;
   }
 
-  shownRevision(revision: number): number {
-    return revision > 0 ? revision - this.#start + BELOW_START : revision;
+  normalizeRevision(revision: number): number {
+    return revision > 0 ? revision - this.#start + REVISIONS_BELOW_START : revision;
   }
 
   leaseOf(shown: number): bigint {
-    return shown > CHOSEN_BY_SERVER
+    return shown > FIRST_LEASE_PLACEHOLDER
       ? BigInt(shown)
-      : (this.#leases[CHOSEN_BY_SERVER - shown] ?? NO_SUCH_LEASE);
+      : (this.#leases[FIRST_LEASE_PLACEHOLDER - shown] ?? NO_SUCH_LEASE);
   }
 
-  shownLease(id: bigint): number {
+  normalizeLease(id: bigint): number {
     const index = this.#leases.indexOf(id);
-    return index < 0 ? Number(id) : CHOSEN_BY_SERVER - index;
+    return index < 0 ? Number(id) : FIRST_LEASE_PLACEHOLDER - index;
   }
 }
 
@@ -120,13 +120,13 @@ function scalarOf(
 ): unknown {
   if (kind === 'bytes') return Buffer.from(String(value), 'utf8');
   if (typeof value !== 'number') return value;
-  if (REVISIONS.has(name)) return mapping.revisionOf(value);
-  if (holdsLease(type, name)) return mapping.leaseOf(value);
+  if (REVISION_FIELDS.has(name)) return mapping.revisionOf(value);
+  if (isLeaseField(type, name)) return mapping.leaseOf(value);
   return kind === 'bigInt64' || kind === 'bigUint64' ? BigInt(value) : value;
 }
 
-function holdsLease(type: AnyMessageType, name: string): boolean {
-  return LEASES.has(name) || (name === 'ID' && type.name.startsWith('etcdserverpb.Lease'));
+function isLeaseField(type: AnyMessageType, name: string): boolean {
+  return LEASE_FIELDS.has(name) || (name === 'ID' && type.name.startsWith('etcdserverpb.Lease'));
 }
 
 /** Converts a protobuf message to plain data, omitting default values. */
@@ -138,7 +138,7 @@ export function plainOf(type: AnyMessageType, message: GenericMessage, mapping: 
     if (name === 'header' && WITHOUT_HEADER.has(type.name)) continue;
     const one = (item: unknown): Plain =>
       inner === undefined
-        ? shownScalar(type, name, item, mapping)
+        ? normalizeScalar(type, name, item, mapping)
         : plainOf(inner(), item as GenericMessage, mapping);
     if (!repeated) shown[name] = one(value);
     else if (Array.isArray(value) && value.length > 0) {
@@ -148,7 +148,7 @@ export function plainOf(type: AnyMessageType, message: GenericMessage, mapping: 
   }
   // The servers are queried at different times, so their remaining TTLs may differ.
   const { TTL, grantedTTL } = shown;
-  if (typeof TTL === 'number' && typeof grantedTTL === 'number' && TTL > grantedTTL - PASSED_SECONDS) {
+  if (typeof TTL === 'number' && typeof grantedTTL === 'number' && TTL > grantedTTL - TTL_TOLERANCE_SECONDS) {
     shown['TTL'] = TTL <= grantedTTL ? 'some of it' : `more than granted: ${TTL}`;
   }
   return shown;
@@ -168,11 +168,13 @@ function unordered(type: AnyMessageType, name: string): boolean {
 const sorted = (list: readonly Plain[]): Plain[] =>
   [...list].sort((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
 
-function shownScalar(type: AnyMessageType, name: string, value: unknown, mapping: Mapping): Plain {
-  if (PRESENT.has(name) || PRESENT_IN[type.name]?.has(name) === true) return 'present';
+function normalizeScalar(type: AnyMessageType, name: string, value: unknown, mapping: Mapping): Plain {
+  if (PRESENCE_ONLY_FIELDS.has(name) || PRESENCE_ONLY_BY_TYPE[type.name]?.has(name) === true)
+    return 'present';
   if (value instanceof Uint8Array) return Buffer.from(value).toString('latin1');
-  if (typeof value === 'bigint') return holdsLease(type, name) ? mapping.shownLease(value) : Number(value);
-  if (typeof value === 'number') return REVISIONS.has(name) ? mapping.shownRevision(value) : value;
+  if (typeof value === 'bigint')
+    return isLeaseField(type, name) ? mapping.normalizeLease(value) : Number(value);
+  if (typeof value === 'number') return REVISION_FIELDS.has(name) ? mapping.normalizeRevision(value) : value;
   if (typeof value === 'string' || typeof value === 'boolean') return value;
   throw new TypeError(`${type.name}.${name}: ${typeof value}`);
 }

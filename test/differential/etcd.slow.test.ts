@@ -15,11 +15,11 @@ import { parseConfig } from '../../src/config.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { requireBinaries } from '../binaries.ts';
-import { shareOf } from '../budget.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { scaledBudget } from '../budget.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { type Kind, runOf } from './generate.ts';
-import { Pair } from './pair.ts';
+import { generateRun, type Kind } from './generate.ts';
+import { ServerPair } from './pair.ts';
 import { startEtcd, startFollower, startKvorum } from './servers.ts';
 
 const {
@@ -27,19 +27,19 @@ const {
   KVORUM_DIFFERENTIAL_SEED: SEED,
   KVORUM_DIFFERENTIAL_KIND: KIND,
 } = process.env;
-const ALL_REQUESTS = 20_400;
+const FULL_REQUEST_COUNT = 20_400;
 const RUN_LENGTH = 150;
 /** Only one run in this many uses auth, because password hashing is slow. */
-const RIGHTS_EVERY = 4;
+const AUTH_RUN_INTERVAL = 4;
 /**
  * One run in this many goes through a follower of a three-node cluster. Reads at any consistency level must
  * see the writes made through that follower.
  */
-const FOLLOWER_EVERY = 3;
+const FOLLOWER_RUN_INTERVAL = 3;
 /** Calls whose responses differ between a three-node cluster and a single node. */
-const ABOUT_SERVERS = /^(Cluster|Maintenance)\//;
+const TOPOLOGY_DEPENDENT_CALLS = /^(Cluster|Maintenance)\//;
 const MAX_OPERATIONS = 40;
-const EXPIRIES = 2;
+const EXPIRY_ROUNDS = 2;
 const binaries = requireBinaries(['etcd']);
 
 if (binaries !== undefined) {
@@ -50,18 +50,18 @@ if (binaries !== undefined) {
       startEtcd(binaries.etcd, MAX_OPERATIONS),
     ]);
     const methods = etcdMethods({ service: new FakeService(), limits: parseConfig({}).limits }, realPorts());
-    const alone = new Pair(kvorum.url, etcd.url, methods);
-    const behind = new Pair(follower.url, etcd.url, methods);
+    const alone = new ServerPair(kvorum.url, etcd.url, methods);
+    const behind = new ServerPair(follower.url, etcd.url, methods);
     const intended = new Map<string, number>();
     let asked = 0;
-    const wanted = Number(REQUESTS ?? (SEED === undefined ? shareOf(ALL_REQUESTS) : 1));
+    const wanted = Number(REQUESTS ?? (SEED === undefined ? scaledBudget(FULL_REQUEST_COUNT) : 1));
     for (let seed = Number(SEED ?? 1); asked < wanted; seed++) {
       const kind: Kind =
-        KIND === 'keys' || KIND === 'rights' ? KIND : seed % RIGHTS_EVERY === 0 ? 'rights' : 'keys';
-      const isBehind = kind === 'keys' && seed % FOLLOWER_EVERY === 0;
+        KIND === 'keys' || KIND === 'rights' ? KIND : seed % AUTH_RUN_INTERVAL === 0 ? 'rights' : 'keys';
+      const isBehind = kind === 'keys' && seed % FOLLOWER_RUN_INTERVAL === 0;
       const pair = isBehind ? behind : alone;
-      const all = runOf(seed, kind, RUN_LENGTH);
-      const asks = isBehind ? all.filter(({ call }) => !ABOUT_SERVERS.test(call)) : all;
+      const all = generateRun(seed, kind, RUN_LENGTH);
+      const asks = isBehind ? all.filter(({ call }) => !TOPOLOGY_DEPENDENT_CALLS.test(call)) : all;
       const outcome = await pair.run(asks, kind);
       asked += outcome.asked;
       // Print progress during long runs.
@@ -74,7 +74,7 @@ if (binaries !== undefined) {
       const lines = shortest.map((ask) => `    ${JSON.stringify(ask)}`).join('\n');
       assert.unreachable(`seed ${seed}, ${kind}: ${difference || outcome.difference}\n  after\n${lines}`);
     }
-    for (let round = 0; round < EXPIRIES; round++) assert.is(await alone.expire(), '');
+    for (let round = 0; round < EXPIRY_ROUNDS; round++) assert.is(await alone.expire(), '');
     console.log(`${asked} requests; different on purpose: ${JSON.stringify([...intended])}`);
     assert.ok(asked >= wanted);
     alone.close();
@@ -83,7 +83,7 @@ if (binaries !== undefined) {
     await etcd.stop();
   });
 
-  test.after(endAll);
+  test.after(killAll);
 }
 
 test.run();

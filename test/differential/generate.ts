@@ -7,14 +7,14 @@
  * - `rights` uses keys and leases as several users while their permissions change.
  */
 import { SeededRandom } from '../raft/random.ts';
-import type { Ask, Plain } from './asks.ts';
+import type { ApiRequest, Plain } from './asks.ts';
 
 export const ROOT_PASSWORD = 'root-pw';
 export const USERS = ['ann', 'bob'];
 const PASSWORDS = ['pw-1', 'pw-2'];
 const ROLES = ['r1', 'r2', 'r3'];
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'k/1', 'k/2', '\u0001'];
-const ENDS = [...KEYS, 'f', 'k0', '\0'];
+const RANGE_ENDS = [...KEYS, 'f', 'k0', '\0'];
 const NO_SPACE = 1;
 /** Maximum concurrent watches in a run. Each one adds time at the end of the run. */
 const MAX_WATCHES = 6;
@@ -24,11 +24,11 @@ type Message = Record<string, Plain>;
 export type Kind = 'keys' | 'rights';
 
 /** Generates a run of `count` requests. */
-export function runOf(seed: number, kind: Kind, count: number): Ask[] {
+export function generateRun(seed: number, kind: Kind, count: number): ApiRequest[] {
   const random = new SeededRandom(seed);
-  const make = new Requests(random, kind);
-  if (kind === 'keys') return make.ofKeys(count);
-  const asks = make.usersBefore();
+  const make = new RequestGenerator(random, kind);
+  if (kind === 'keys') return make.keysRun(count);
+  const asks = make.authSetup();
   while (asks.length < count) {
     const who = [
       'root',
@@ -44,7 +44,7 @@ export function runOf(seed: number, kind: Kind, count: number): Ask[] {
       'stranger',
     ];
     const as = random.pick(who);
-    const ask = random.chance(0.35) ? make.ofRights() : make.usual(false);
+    const ask = random.chance(0.35) ? make.authRequest() : make.dataRequest(false);
     // Mostly grant and revoke leases as root: without a user the servers behave differently and their stores
     // diverge.
     const needsUser = /^Lease.Lease(Grant|Revoke)$/.test(ask.call) && !random.chance(0.05);
@@ -54,7 +54,7 @@ export function runOf(seed: number, kind: Kind, count: number): Ask[] {
   return asks;
 }
 
-class Requests {
+class RequestGenerator {
   readonly #random: SeededRandom;
   readonly #kind: Kind;
   #watches = 0;
@@ -64,11 +64,11 @@ class Requests {
     this.#kind = kind;
   }
 
-  ofKeys(count: number): Ask[] {
-    const asks: Ask[] = [];
+  keysRun(count: number): ApiRequest[] {
+    const asks: ApiRequest[] = [];
     while (asks.length < count) {
-      if (this.#random.chance(0.005)) asks.push(...this.#alarmed());
-      else asks.push(this.#random.chance(0.04) ? this.#look() : this.usual());
+      if (this.#random.chance(0.005)) asks.push(...this.#alarmSequence());
+      else asks.push(this.#random.chance(0.04) ? this.#maintenance() : this.dataRequest());
     }
     return asks.map((ask) => {
       if (this.#random.chance(0.2)) return { ...ask, json: true };
@@ -77,7 +77,7 @@ class Requests {
   }
 
   /** Returns a maintenance or cluster request. */
-  #look(): Ask {
+  #maintenance(): ApiRequest {
     const dice = this.#random.below(10);
     if (dice < 3) return { call: 'Maintenance/Status', message: {} };
     if (dice < 4) return { call: 'Cluster/MemberList', message: {} };
@@ -88,7 +88,7 @@ class Requests {
     return { call: 'Maintenance/HashKV', message: { revision } };
   }
 
-  #alarm(action: number): Ask {
+  #alarm(action: number): ApiRequest {
     const message = { action, memberID: 1 + this.#random.below(3), alarm: NO_SPACE };
     return { call: 'Maintenance/Alarm', message };
   }
@@ -97,7 +97,7 @@ class Requests {
    * Returns a sequence that raises an alarm, sends both allowed and blocked requests, and then clears all
    * alarms.
    */
-  #alarmed(): Ask[] {
+  #alarmSequence(): ApiRequest[] {
     const asks = [this.#alarm(1)];
     for (let left = 3 + this.#random.below(12); left > 0; left--) {
       const dice = this.#random.below(100);
@@ -114,7 +114,7 @@ class Requests {
     return asks;
   }
 
-  usual(withWatches = true): Ask {
+  dataRequest(withWatches = true): ApiRequest {
     const dice = this.#random.below(100);
     if (dice < 22) return { call: 'KV/Put', message: this.#put() };
     if (dice < 46) return { call: 'KV/Range', message: this.#range() };
@@ -123,11 +123,11 @@ class Requests {
     if (dice < 79) return { call: 'KV/Compact', message: this.#compact() };
     if (dice < 92) return this.#lease();
     if (withWatches) return this.#watch();
-    return dice < 98 ? { call: 'KV/Range', message: this.#range() } : this.#created();
+    return dice < 98 ? { call: 'KV/Range', message: this.#range() } : this.#createWatch();
   }
 
-  usersBefore(): Ask[] {
-    const asks: Ask[] = [
+  authSetup(): ApiRequest[] {
+    const asks: ApiRequest[] = [
       { call: 'Auth/UserAdd', message: { name: 'root', password: ROOT_PASSWORD } },
       ...USERS.map((name) => ({ call: 'Auth/UserAdd', message: { name, password: PASSWORDS[0]! } })),
       ...ROLES.slice(0, 2).map((name) => ({ call: 'Auth/RoleAdd', message: { name } })),
@@ -135,7 +135,7 @@ class Requests {
     for (let i = 0; i < 4; i++) asks.push(this.#grant());
     for (const user of USERS)
       asks.push({ call: 'Auth/UserGrantRole', message: { user, role: this.#pick(ROLES) } });
-    for (let i = 0; i < 5; i++) asks.push(this.usual(false));
+    for (let i = 0; i < 5; i++) asks.push(this.dataRequest(false));
     if (this.#random.chance(0.2)) asks.push({ call: 'Auth/AuthEnable', message: {} });
     asks.push({ call: 'Auth/RoleAdd', message: { name: 'root' } });
     asks.push({ call: 'Auth/UserGrantRole', message: { user: 'root', role: 'root' } });
@@ -146,11 +146,11 @@ class Requests {
     return asks;
   }
 
-  enable(): Ask {
+  enable(): ApiRequest {
     return { call: 'Auth/AuthEnable', message: {}, as: 'root' };
   }
 
-  ofRights(): Ask {
+  authRequest(): ApiRequest {
     const name = this.#random.chance(0.1) ? this.#pick(['root', 'nobody', '']) : this.#pick(USERS);
     const role = this.#random.chance(0.1) ? this.#pick(['root', 'nothing', '']) : this.#pick(ROLES);
     const dice = this.#random.below(100);
@@ -172,7 +172,7 @@ class Requests {
     return this.enable();
   }
 
-  #userAdd(name: string): Ask {
+  #userAdd(name: string): ApiRequest {
     const without = this.#random.chance(0.2);
     return {
       call: 'Auth/UserAdd',
@@ -184,7 +184,7 @@ class Requests {
   }
 
   /** Never changes root's password, which the cleanup after the run needs. */
-  #changePassword(name: string): Ask {
+  #changePassword(name: string): ApiRequest {
     const whose = name === 'root' ? 'nobody' : name;
     return { call: 'Auth/UserChangePassword', message: { name: whose, password: this.#pick(PASSWORDS) } };
   }
@@ -193,7 +193,7 @@ class Requests {
     return name === 'root' && this.#random.chance(0.8) ? ROOT_PASSWORD : this.#pick(PASSWORDS);
   }
 
-  #grant(): Ask {
+  #grant(): ApiRequest {
     const name = this.#random.chance(0.08) ? this.#pick(['nothing', '', 'root']) : this.#pick(ROLES);
     const permType = this.#random.below(3);
     const keys = this.#keys();
@@ -209,9 +209,9 @@ class Requests {
   #keys(ranges = 0.5): Message {
     const key = this.#random.chance(0.02) ? '' : this.#random.chance(0.06) ? '\0' : this.#pick(KEYS);
     if (!this.#random.chance(ranges)) return { key };
-    let end = this.#pick(ENDS);
+    let end = this.#pick(RANGE_ENDS);
     // Avoid empty ranges in auth runs: only etcd checks permissions on them.
-    while (this.#kind === 'rights' && end !== '\0' && end <= key) end = this.#pick(ENDS);
+    while (this.#kind === 'rights' && end !== '\0' && end <= key) end = this.#pick(RANGE_ENDS);
     return { key, range_end: end };
   }
 
@@ -302,7 +302,7 @@ class Requests {
     return this.#random.chance(0.2) ? { revision, physical: true } : { revision };
   }
 
-  #lease(): Ask {
+  #lease(): ApiRequest {
     const dice = this.#random.below(100);
     const ID = this.#leaseId();
     if (dice < 40) {
@@ -324,15 +324,15 @@ class Requests {
       : { call: 'Lease/LeaseLeases', message: {} };
   }
 
-  #watch(): Ask {
+  #watch(): ApiRequest {
     if (this.#random.chance(0.3) || this.#watches >= MAX_WATCHES) {
       return { call: 'Watch/Watch', message: { cancel_request: { watch_id: this.#random.below(5) } } };
     }
     this.#watches++;
-    return this.#created();
+    return this.#createWatch();
   }
 
-  #created(): Ask {
+  #createWatch(): ApiRequest {
     const request: Message = { ...this.#keys(0.6) };
     // Never set both fields: etcd does not free the id of a watch that a compaction cancels.
     if (this.#random.chance(0.5)) request['start_revision'] = this.#revision();

@@ -3,39 +3,41 @@
  * docs/etcd_compatibility.md. Any other difference is a bug.
  */
 import { CODE } from '../../src/api/grpc/status.ts';
-import type { Answer, Ask, Plain } from './asks.ts';
+import type { ApiRequest, ApiResponse, Plain } from './asks.ts';
 
-export interface Intended {
+export interface IntendedDifference {
   readonly what: string;
   /** True if the stores' contents differ afterwards, which ends the run. */
   readonly diverges: boolean;
-  applies(ask: Ask, ours: Answer, theirs: Answer): boolean;
+  applies(ask: ApiRequest, ours: ApiResponse, theirs: ApiResponse): boolean;
 }
 
-const failedWith = (answer: Answer, text: string): boolean => 'text' in answer && answer.text.includes(text);
-const withoutUser = (answer: Answer): boolean =>
+const failedWith = (answer: ApiResponse, text: string): boolean =>
+  'text' in answer && answer.text.includes(text);
+const isUnauthenticated = (answer: ApiResponse): boolean =>
   failedWith(answer, 'user name is empty') || failedWith(answer, 'invalid auth token');
-const mayNot = (answer: Answer): boolean => withoutUser(answer) || failedWith(answer, 'permission denied');
-const succeeded = (answer: Answer): boolean => 'message' in answer;
+const isDenied = (answer: ApiResponse): boolean =>
+  isUnauthenticated(answer) || failedWith(answer, 'permission denied');
+const succeeded = (answer: ApiResponse): boolean => 'message' in answer;
 
-const reasonOf = (answer: Answer): string =>
+const reasonOf = (answer: ApiResponse): string =>
   'message' in answer && typeof answer.message === 'object' && 'cancel_reason' in answer.message
     ? String(answer.message['cancel_reason'])
     : '';
 
 /** Returns true if any field of a message, at any depth, satisfies `test`. */
-function holds(plain: Plain, test: (name: string, value: Plain) => boolean): boolean {
+function someField(plain: Plain, test: (name: string, value: Plain) => boolean): boolean {
   if (typeof plain !== 'object') return false;
-  return Object.entries(plain).some(([name, value]) => test(name, value) || holds(value, test));
+  return Object.entries(plain).some(([name, value]) => test(name, value) || someField(value, test));
 }
 
-export const INTENDED: readonly Intended[] = [
+export const INTENDED_DIFFERENCES: readonly IntendedDifference[] = [
   {
     what: 'a sort order or target that does not exist is refused',
     diverges: true,
     applies: ({ message }, ours) =>
       failedWith(ours, 'invalid sort option') &&
-      holds(message, (name, value) => name.startsWith('sort_') && Number(value) > 4),
+      someField(message, (name, value) => name.startsWith('sort_') && Number(value) > 4),
   },
   {
     what: 'an unknown target or result of a compare is refused',
@@ -48,7 +50,7 @@ export const INTENDED: readonly Intended[] = [
     diverges: true,
     applies: ({ message }, ours) =>
       failedWith(ours, 'duplicate key given in txn request') &&
-      holds(message, (name, value) => name === 'request_txn' || (name === 'range_end' && value === '\0')),
+      someField(message, (name, value) => name === 'request_txn' || (name === 'range_end' && value === '\0')),
   },
   {
     what: 'a right to an empty range or from an empty key is refused, as by etcd 3.5',
@@ -61,20 +63,20 @@ export const INTENDED: readonly Intended[] = [
     diverges: true,
     applies: ({ call }, ours, theirs) =>
       (call === 'Lease/LeaseGrant' || call === 'Lease/LeaseRevoke') &&
-      withoutUser(ours) &&
+      isUnauthenticated(ours) &&
       !('text' in theirs && theirs.code === CODE.PERMISSION_DENIED),
   },
   {
     what: 'leases are for users: kept alive and looked at by them, with their keys by who may read those',
     diverges: false,
     applies: ({ call }, ours) =>
-      (/^Lease.(LeaseKeepAlive|LeaseTimeToLive|LeaseLeases)$/.test(call) && withoutUser(ours)) ||
+      (/^Lease.(LeaseKeepAlive|LeaseTimeToLive|LeaseLeases)$/.test(call) && isUnauthenticated(ours)) ||
       (call === 'Lease/LeaseTimeToLive' && failedWith(ours, 'permission denied')),
   },
   {
     what: 'who may not do it hears that before what else is wrong with it',
     diverges: false,
-    applies: (_ask, ours, theirs) => mayNot(ours) && 'text' in theirs && !mayNot(theirs),
+    applies: (_ask, ours, theirs) => isDenied(ours) && 'text' in theirs && !isDenied(theirs),
   },
   {
     what: 'a watch without user or with a wrong token is told so, as by etcd 3.5',
@@ -91,13 +93,13 @@ export const INTENDED: readonly Intended[] = [
       call === 'Watch/Watch' &&
       reasonOf(ours).endsWith('desc = etcdserver: permission denied') &&
       reasonOf(theirs) === '' &&
-      holds(message, (name, value) => name === 'range_end' && value === '\0'),
+      someField(message, (name, value) => name === 'range_end' && value === '\0'),
   },
   {
     what: 'rights are asked for in nested transactions, too',
     diverges: true,
     applies: ({ message }, ours, theirs) =>
-      mayNot(ours) && succeeded(theirs) && holds(message, (name) => name === 'request_txn'),
+      isDenied(ours) && succeeded(theirs) && someField(message, (name) => name === 'request_txn'),
   },
   {
     what: 'a negative revision means the newest one, in transactions, too',
@@ -107,14 +109,14 @@ export const INTENDED: readonly Intended[] = [
       // A later range in the transaction may fail for a different reason.
       (succeeded(ours) || failedWith(ours, 'required revision is a future revision')) &&
       failedWith(theirs, 'required revision has been compacted') &&
-      holds(message, (name, value) => name === 'revision' && Number(value) < 0),
+      someField(message, (name, value) => name === 'revision' && Number(value) < 0),
   },
   {
     what: 'who is nobody may not even ask nothing: a transaction without operations',
     diverges: false,
     applies: ({ call }, ours, theirs) =>
       call === 'KV/Txn' &&
-      withoutUser(ours) &&
+      isUnauthenticated(ours) &&
       succeeded(theirs) &&
       !JSON.stringify(theirs).includes('responses'),
   },
@@ -145,7 +147,7 @@ export const INTENDED: readonly Intended[] = [
   {
     what: 'compaction needs the role root',
     diverges: true,
-    applies: ({ call }, ours, theirs) => call === 'KV/Compact' && mayNot(ours) && succeeded(theirs),
+    applies: ({ call }, ours, theirs) => call === 'KV/Compact' && isDenied(ours) && succeeded(theirs),
   },
   {
     what: 'the id of a watch that a compaction has ended is free again',

@@ -9,10 +9,10 @@ import type { Method } from '../../src/api/grpc/method.ts';
 import { fromJson, toJson } from '../../src/api/grpc/protobuf/json.ts';
 import type { GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts';
 
-const UNKNOWN = '"a_field_of_a_later_release":{"list":[1,2.5,null]}';
+const UNKNOWN_FIELD = '"a_field_of_a_later_release":{"list":[1,2.5,null]}';
 const ROUTES = new Map(Object.entries(GATEWAY_PATHS).map(([route, method]) => [method, route]));
 
-export type JsonAnswer =
+export type JsonResponse =
   | { readonly message: GenericMessage }
   | { readonly code: number; readonly text: string };
 
@@ -21,15 +21,15 @@ export function hasRoute(call: string): boolean {
   return call !== 'Maintenance/HashKV' && ROUTES.has(`/etcdserverpb.${call}`);
 }
 
-export async function askInJson(
+export async function callJsonGateway(
   url: string,
   call: string,
   method: Method,
   message: GenericMessage,
   token: string | undefined,
-): Promise<JsonAnswer> {
+): Promise<JsonResponse> {
   const numbers = JSON.stringify(toJson(method.request, message)).replaceAll(/:"(-?\d+)"/g, ':$1');
-  const body = numbers === '{}' ? `{${UNKNOWN}}` : `{${UNKNOWN},${numbers.slice(1)}`;
+  const body = numbers === '{}' ? `{${UNKNOWN_FIELD}}` : `{${UNKNOWN_FIELD},${numbers.slice(1)}`;
   const path = `${url}/v3/${ROUTES.get(`/etcdserverpb.${call}`)}`;
   const { ok, text } = await post(path, body, token === undefined ? {} : { authorization: token });
   const value = parseExactJson(text) as { code?: number; error?: string };

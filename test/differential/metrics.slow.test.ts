@@ -5,13 +5,13 @@ import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
 import { Scrape } from '../server/scrape.ts';
 import { test } from '../suite.ts';
-import { type Running, startEtcd, startKvorum } from './servers.ts';
+import { type RunningServer, startEtcd, startKvorum } from './servers.ts';
 
 /** A single-node etcd does not export peer metrics. */
-const ABOUT_PEERS = /^etcd_network_peer_/;
-const NAMES_OF_ETCD = /^(?:etcd|grpc|process)_/;
+const PEER_METRICS = /^etcd_network_peer_/;
+const ETCD_METRICS = /^(?:etcd|grpc|process)_/;
 
-async function used({ url }: Running): Promise<Scrape> {
+async function scrapeAfterPut({ url }: RunningServer): Promise<Scrape> {
   const client = new Etcd3({ hosts: url });
   await client.put('a').value('1');
   client.close();
@@ -19,7 +19,7 @@ async function used({ url }: Running): Promise<Scrape> {
 }
 
 /** Returns the distinct values of a label in a metric family. */
-function valuesOf({ values }: Scrape, family: string, label: string): string[] {
+function labelValues({ values }: Scrape, family: string, label: string): string[] {
   const found = new Set<string>();
   for (const name of values.keys())
     if (name.startsWith(`${family}{`)) found.add(new RegExp(`${label}="([^"]*)"`).exec(name)?.[1] ?? '');
@@ -46,19 +46,23 @@ test('every name of etcd is one of etcd, and looks the same', async () => {
     startEtcd(found.etcd, 128, ['--metrics', 'extensive']),
   ]);
   try {
-    const [own, etcds] = (await Promise.all(servers.map(used))) as [Scrape, Scrape];
+    const [own, etcds] = (await Promise.all(servers.map(scrapeAfterPut))) as [Scrape, Scrape];
     const theirs = etcds.families();
     let compared = 0;
     for (const [name, { type, labels }] of own.families()) {
-      if (!NAMES_OF_ETCD.test(name) || ABOUT_PEERS.test(name)) continue;
+      if (!ETCD_METRICS.test(name) || PEER_METRICS.test(name)) continue;
       compared++;
       assert.equal([name, type, labels], [name, theirs.get(name)?.type, theirs.get(name)?.labels]);
       if (type === 'histogram')
-        assert.equal(valuesOf(own, `${name}_bucket`, 'le'), valuesOf(etcds, `${name}_bucket`, 'le'), name);
+        assert.equal(
+          labelValues(own, `${name}_bucket`, 'le'),
+          labelValues(etcds, `${name}_bucket`, 'le'),
+          name,
+        );
     }
     assert.is(compared, 22);
     const handled = 'grpc_server_handled_total';
-    assert.equal(valuesOf(own, handled, 'grpc_code'), valuesOf(etcds, handled, 'grpc_code'));
+    assert.equal(labelValues(own, handled, 'grpc_code'), labelValues(etcds, handled, 'grpc_code'));
     const ownTypes = typesOfMethods(own);
     const shared = [...typesOfMethods(etcds)].filter(([method]) => ownTypes.has(method));
     assert.ok(shared.length > 40, `${shared.length} methods`);

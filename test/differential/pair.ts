@@ -1,37 +1,37 @@
 /** Sends the same requests to two etcd API servers, reports differences, and shrinks a failing run. */
 import type { Method } from '../../src/api/grpc/method.ts';
-import { type Answer, type Ask, PLAIN_START, type Plain } from './asks.ts';
+import { type ApiRequest, type ApiResponse, type Plain, UNSHIFTED_START_REVISION } from './asks.ts';
 import { type Kind, ROOT_PASSWORD } from './generate.ts';
-import { INTENDED, type Intended } from './intended.ts';
-import { ServerSide, type WatchLog } from './server_side.ts';
+import { INTENDED_DIFFERENCES, type IntendedDifference } from './intended.ts';
+import { ServerClient, type WatchLog } from './server_side.ts';
 
 const EVENTS_LIMIT_MS = 5_000;
 const MAX_ATTEMPTS = 150;
 const NO_PUT = 0;
 const NO_DELETE = 1;
 /** Leases as [id, TTL in seconds]. */
-const SHORT = [1, 2] as const;
-const LASTING = [2, 600] as const;
+const SHORT_LEASE = [1, 2] as const;
+const LONG_LEASE = [2, 600] as const;
 const EXPIRY_LIMIT_MS = 15_000;
 const DELETE = 1;
 const CLEAR = 2;
-const ALL = { key: '\0', range_end: '\0' };
+const ALL_KEYS = { key: '\0', range_end: '\0' };
 
 export interface Outcome {
   readonly asked: number;
   /** Describes the unexpected difference, or is empty if there was none. */
   readonly difference: string;
   /** The deliberate differences that the run encountered. */
-  readonly intended: readonly Intended[];
+  readonly intended: readonly IntendedDifference[];
 }
 
-export class Pair {
-  readonly #ours: ServerSide;
-  readonly #theirs: ServerSide;
+export class ServerPair {
+  readonly #ours: ServerClient;
+  readonly #theirs: ServerClient;
 
   constructor(ourUrl: string, theirUrl: string, methods: ReadonlyMap<string, Method>) {
-    this.#ours = new ServerSide('kvorum', ourUrl, methods);
-    this.#theirs = new ServerSide('etcd', theirUrl, methods);
+    this.#ours = new ServerClient('kvorum', ourUrl, methods);
+    this.#theirs = new ServerClient('etcd', theirUrl, methods);
   }
 
   close(): void {
@@ -40,39 +40,40 @@ export class Pair {
   }
 
   /** Empties both stores, then sends each request to both servers until the responses differ. */
-  async run(asks: readonly Ask[], kind: Kind): Promise<Outcome> {
+  async run(asks: readonly ApiRequest[], kind: Kind): Promise<Outcome> {
     for (const side of [this.#ours, this.#theirs]) await clear(side);
-    const intended: Intended[] = [];
+    const intended: IntendedDifference[] = [];
     let asked = 0;
     const done = (difference: string): Outcome => ({ asked, difference, intended });
-    let compacted = PLAIN_START;
+    let compacted = UNSHIFTED_START_REVISION;
     let enabled = false;
     for (const planned of asks) {
       // etcd 3.4 rejects unknown tokens even when it needs no token: while auth is disabled, and in
       // Authenticate.
       const { as, ...nobody } = planned;
       const { call } = planned;
-      const ask: Ask = enabled && call !== 'Auth/Authenticate' ? planned : nobody;
+      const ask: ApiRequest = enabled && call !== 'Auth/Authenticate' ? planned : nobody;
       // Skip known differences. In a watch from the compacted revision, etcd 3.4 omits that revision's
       // deletes. Kvorum rejects a watch from -1, while etcd creates and then cancels it.
-      if (startOf(ask) === compacted || startOf(ask) === -1 || endsEtcd(ask)) continue;
+      if (watchStartRevision(ask) === compacted || watchStartRevision(ask) === -1 || crashesEtcd(ask))
+        continue;
       if (kind === 'keys' && disturbsWatches(ask)) {
-        const late = await this.#settle();
+        const late = await this.#drainWatches();
         if (late !== '') return done(late);
       }
-      const [ours, theirs] = await this.#both(ask);
+      const [ours, theirs] = await this.#sendToBoth(ask);
       asked++;
       if ('message' in theirs && call === 'Auth/AuthEnable') enabled = true;
       if ('message' in theirs && call === 'Auth/AuthDisable') enabled = false;
       if (ask.call === 'KV/Compact' && 'message' in theirs) compacted = Number(ask.message['revision']);
       if (!same(ours, theirs)) {
-        const why = INTENDED.find((one) => one.applies(ask, ours, theirs));
-        if (why === undefined) return done(shownDifference(ask, ours, theirs));
+        const why = INTENDED_DIFFERENCES.find((one) => one.applies(ask, ours, theirs));
+        if (why === undefined) return done(formatDifference(ask, ours, theirs));
         intended.push(why);
         if (why.diverges) return done('');
       }
     }
-    return done(kind === 'keys' ? await this.#settle() : '');
+    return done(kind === 'keys' ? await this.#drainWatches() : '');
   }
 
   /**
@@ -81,21 +82,23 @@ export class Pair {
    */
   async expire(): Promise<string> {
     for (const side of [this.#ours, this.#theirs]) await clear(side);
-    const differs = async (asks: readonly Ask[]): Promise<string> => {
+    const differs = async (asks: readonly ApiRequest[]): Promise<string> => {
       for (const ask of asks) {
-        const [ours, theirs] = await this.#both(ask);
-        if (!same(ours, theirs)) return shownDifference(ask, ours, theirs);
+        const [ours, theirs] = await this.#sendToBoth(ask);
+        if (!same(ours, theirs)) return formatDifference(ask, ours, theirs);
       }
       return '';
     };
-    const put = (key: string, lease: number): Ask => ({ call: 'KV/Put', message: { key, lease } });
+    const put = (key: string, lease: number): ApiRequest => ({ call: 'KV/Put', message: { key, lease } });
     const before = await differs([
-      { call: 'Watch/Watch', message: { create_request: { ...ALL, prev_kv: true } } },
-      ...[SHORT, LASTING].map(([ID, TTL]): Ask => ({ call: 'Lease/LeaseGrant', message: { ID, TTL } })),
-      ...['b', 'a', 'c', 'moved'].map((key) => put(key, SHORT[0])),
-      put('moved', LASTING[0]),
-      put('stays', LASTING[0]),
-      { call: 'Lease/LeaseKeepAlive', message: { ID: SHORT[0] } },
+      { call: 'Watch/Watch', message: { create_request: { ...ALL_KEYS, prev_kv: true } } },
+      ...[SHORT_LEASE, LONG_LEASE].map(
+        ([ID, TTL]): ApiRequest => ({ call: 'Lease/LeaseGrant', message: { ID, TTL } }),
+      ),
+      ...['b', 'a', 'c', 'moved'].map((key) => put(key, SHORT_LEASE[0])),
+      put('moved', LONG_LEASE[0]),
+      put('stays', LONG_LEASE[0]),
+      { call: 'Lease/LeaseKeepAlive', message: { ID: SHORT_LEASE[0] } },
     ]);
     if (before !== '') return before;
     const ended = await Promise.all(
@@ -106,24 +109,24 @@ export class Pair {
     if (!ended.every((one) => one === true))
       return `a lease did not end: kvorum ${ended[0]}, etcd ${ended[1]}`;
     const after = await differs([
-      { call: 'KV/Range', message: ALL },
-      ...[SHORT, LASTING].map(
-        ([ID]): Ask => ({ call: 'Lease/LeaseTimeToLive', message: { ID, keys: true } }),
+      { call: 'KV/Range', message: ALL_KEYS },
+      ...[SHORT_LEASE, LONG_LEASE].map(
+        ([ID]): ApiRequest => ({ call: 'Lease/LeaseTimeToLive', message: { ID, keys: true } }),
       ),
       { call: 'Lease/LeaseLeases', message: {} },
-      { call: 'Lease/LeaseKeepAlive', message: { ID: SHORT[0] } },
-      put('late', SHORT[0]),
-      { call: 'Lease/LeaseRevoke', message: { ID: SHORT[0] } },
+      { call: 'Lease/LeaseKeepAlive', message: { ID: SHORT_LEASE[0] } },
+      put('late', SHORT_LEASE[0]),
+      { call: 'Lease/LeaseRevoke', message: { ID: SHORT_LEASE[0] } },
     ]);
-    return after === '' ? this.#settle() : after;
+    return after === '' ? this.#drainWatches() : after;
   }
 
   /** Shrinks a failing run by dropping requests for as long as a difference remains. */
-  async shrink(asks: readonly Ask[], kind: Kind): Promise<readonly Ask[]> {
+  async shrink(asks: readonly ApiRequest[], kind: Kind): Promise<readonly ApiRequest[]> {
     let best = asks;
     let attempts = 0;
     for (let size = Math.ceil(asks.length / 2); size >= 1 && attempts < MAX_ATTEMPTS; ) {
-      let shorter: readonly Ask[] | undefined;
+      let shorter: readonly ApiRequest[] | undefined;
       for (let at = 0; at < best.length && attempts < MAX_ATTEMPTS; at += size) {
         const without = [...best.slice(0, at), ...best.slice(at + size)];
         attempts++;
@@ -138,8 +141,8 @@ export class Pair {
     return best;
   }
 
-  #both(ask: Ask): Promise<[Answer, Answer]> {
-    return Promise.all([this.#ours.ask(ask), this.#theirs.ask(ask)]);
+  #sendToBoth(ask: ApiRequest): Promise<[ApiResponse, ApiResponse]> {
+    return Promise.all([this.#ours.send(ask), this.#theirs.send(ask)]);
   }
 
   /**
@@ -147,17 +150,17 @@ export class Pair {
    * events. Returns any difference. Without this, etcd would cancel a watch that a compaction overtakes and
    * drop the pending events of a canceled watch.
    */
-  async #settle(): Promise<string> {
+  async #drainWatches(): Promise<string> {
     for (const { request, id } of [...logsOf(this.#ours)].filter((log) => log.canceled === undefined)) {
       const key = request['key'] === undefined || request['key'] === '' ? '\0' : String(request['key']);
-      const shown: [ask: Ask, filter: number][] = [
+      const shown: [ask: ApiRequest, filter: number][] = [
         [{ call: 'KV/Put', message: { key } }, NO_PUT],
         [{ call: 'KV/DeleteRange', message: { key } }, NO_DELETE],
       ];
       let last = 0;
       for (const [ask, filter] of shown) {
-        const [ours, theirs] = await this.#both(ask);
-        if (!same(ours, theirs)) return shownDifference(ask, ours, theirs);
+        const [ours, theirs] = await this.#sendToBoth(ask);
+        if (!same(ours, theirs)) return formatDifference(ask, ours, theirs);
         // A shrunk run may leave an alarm raised.
         if (refusedByAlarm(ours)) return '';
         const revision = revisionOf(ours);
@@ -179,14 +182,14 @@ export class Pair {
     const sides = [this.#ours, this.#theirs];
     await Promise.race(sides.map((side) => side.until(agree, EVENTS_LIMIT_MS)));
     // Wake both waiters, since each is notified only of its own server's events.
-    for (const side of sides) side.look();
+    for (const side of sides) side.recheck();
     const [ours, theirs] = told();
     return ours === theirs ? '' : `watches differ\n  kvorum: ${ours}\n  etcd:   ${theirs}`;
   }
 }
 
 /** Returns the start revision of a watch create request. */
-function startOf({ message }: Ask): number | undefined {
+function watchStartRevision({ message }: ApiRequest): number | undefined {
   const { create_request: request } = message as { create_request?: { start_revision?: number } };
   return request?.start_revision;
 }
@@ -195,20 +198,20 @@ function startOf({ message }: Ask): number | undefined {
  * Detects transactions that can crash etcd 3.4. It accepts an open-ended range delete followed by a put that
  * keeps the lease or value, and then finds neither.
  */
-function endsEtcd({ call, message }: Ask): boolean {
+function crashesEtcd({ call, message }: ApiRequest): boolean {
   const text = JSON.stringify(message);
   return (
     call === 'KV/Txn' && /"ignore_(lease|value)":true/.test(text) && text.includes('"range_end":"\\u0000"')
   );
 }
 
-const logsOf = (side: ServerSide): readonly WatchLog[] => side.watches.get('')?.logs ?? [];
+const logsOf = (side: ServerClient): readonly WatchLog[] => side.watches.get('')?.logs ?? [];
 
-function disturbsWatches({ call, message }: Ask): boolean {
+function disturbsWatches({ call, message }: ApiRequest): boolean {
   return call === 'KV/Compact' || (call === 'Watch/Watch' && message['cancel_request'] !== undefined);
 }
 
-function revisionOf(answer: Answer): number {
+function revisionOf(answer: ApiResponse): number {
   if (!('message' in answer)) throw new Error(`a write failed: ${answer.text}`);
   const { header } = answer.message as { header: { revision: number } };
   return header.revision;
@@ -217,19 +220,19 @@ function revisionOf(answer: Answer): number {
 const isDelete = (event: Plain): boolean =>
   typeof event === 'object' && 'type' in event && event['type'] === DELETE;
 
-const refusedByAlarm = (answer: Answer): boolean =>
+const refusedByAlarm = (answer: ApiResponse): boolean =>
   'text' in answer && answer.text.includes('database space exceeded');
 
-const same = (a: Answer, b: Answer): boolean => JSON.stringify(a) === JSON.stringify(b);
+const same = (a: ApiResponse, b: ApiResponse): boolean => JSON.stringify(a) === JSON.stringify(b);
 
-function shownDifference(ask: Ask, ours: Answer, theirs: Answer): string {
+function formatDifference(ask: ApiRequest, ours: ApiResponse, theirs: ApiResponse): string {
   return `${JSON.stringify(ask)}\n  kvorum: ${JSON.stringify(ours)}\n  etcd:   ${JSON.stringify(theirs)}`;
 }
 
 /** Empties a server, and begins a run at its revision. */
-async function clear(side: ServerSide): Promise<void> {
-  side.begin(PLAIN_START);
-  const authenticated = await side.ask({
+async function clear(side: ServerClient): Promise<void> {
+  side.begin(UNSHIFTED_START_REVISION);
+  const authenticated = await side.send({
     call: 'Auth/Authenticate',
     message: { name: 'root', password: ROOT_PASSWORD },
   });
@@ -244,11 +247,11 @@ async function clear(side: ServerSide): Promise<void> {
   for (const role of roles as string[]) await side.raw('Auth/RoleDelete', { role });
   const { leases } = await side.raw('Lease/LeaseLeases', {});
   for (const { ID } of leases as { ID: bigint }[]) {
-    await side.raw('Lease/LeaseRevoke', { ID: side.mapping.granted(ID) });
+    await side.raw('Lease/LeaseRevoke', { ID: side.mapping.registerLease(ID) });
   }
   // Write at least three revisions, so that some exist below the start of the run.
   for (let i = 0; i < 3; i++) await side.raw('KV/Put', { key: 'start' });
-  const { header } = await side.raw('KV/DeleteRange', ALL);
+  const { header } = await side.raw('KV/DeleteRange', ALL_KEYS);
   const { revision } = header as { revision: number };
   await side.raw('KV/Compact', { revision });
   side.begin(revision);

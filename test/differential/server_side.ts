@@ -18,17 +18,25 @@ import type { GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts
 import { WireReader } from '../../src/api/grpc/protobuf/wire_reader.ts';
 import { CODE } from '../../src/api/grpc/status.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
-import { type Answer, type Ask, Mapping, messageOf, PLAIN_START, type Plain, plainOf } from './asks.ts';
-import { askInJson, hasRoute } from './json_call.ts';
+import {
+  type ApiRequest,
+  type ApiResponse,
+  Mapping,
+  messageOf,
+  type Plain,
+  plainOf,
+  UNSHIFTED_START_REVISION,
+} from './asks.ts';
+import { callJsonGateway, hasRoute } from './json_call.ts';
 
 const PREFIX_BYTES = 5;
-const ANSWER_LIMIT_MS = 15_000;
-const STRANGER = 'nobody-gave-this';
+const RESPONSE_TIMEOUT_MS = 15_000;
+const UNKNOWN_TOKEN = 'nobody-gave-this';
 
 /** The recorded history of one watch. */
 export interface WatchLog {
   readonly id: number;
-  request: Ask['message'];
+  request: ApiRequest['message'];
   readonly events: Plain[];
   /** The run-relative revision of the newest event. */
   revision: number;
@@ -44,9 +52,9 @@ interface WatchStream {
   fragment: boolean;
 }
 
-export class ServerSide {
+export class ServerClient {
   readonly name: string;
-  mapping = new Mapping(PLAIN_START);
+  mapping = new Mapping(UNSHIFTED_START_REVISION);
   readonly tokens = new Map<string, string>();
   /** One watch stream per user. */
   readonly watches = new Map<string, WatchStream>();
@@ -54,45 +62,45 @@ export class ServerSide {
   readonly #session: ClientHttp2Session;
   readonly #methods: ReadonlyMap<string, Method>;
   #wake: () => void = () => undefined;
-  #gone: string | undefined;
+  #sessionError: string | undefined;
 
   constructor(name: string, url: string, methods: ReadonlyMap<string, Method>) {
     this.name = name;
     this.#url = url;
     this.#session = connect(url);
     this.#session.on('error', (error) => {
-      this.#gone = error.message;
+      this.#sessionError = error.message;
     });
     this.#session.on('close', () => {
-      this.#gone = `${name} has closed the connection`;
+      this.#sessionError = `${name} has closed the connection`;
     });
     this.#methods = methods;
   }
 
-  async ask({ call, message, as, needsLeader = false, json = false }: Ask): Promise<Answer> {
+  async send({ call, message, as, needsLeader = false, json = false }: ApiRequest): Promise<ApiResponse> {
     if (call === 'Watch/Watch') return this.#watch(message, as ?? '', needsLeader);
     const method = this.#method(call);
-    if (json && method.kind === 'unary' && hasRoute(call)) return this.#askInJson(method, call, message, as);
+    if (json && method.kind === 'unary' && hasRoute(call)) return this.#sendJson(method, call, message, as);
     const bytes = framed(method, messageOf(method.request, message, this.mapping));
     const { code, text, body } = await this.#call(call, bytes, as, needsLeader);
     if (code !== CODE.OK) return { code, text };
     const [first] = messagesIn(body);
     if (first === undefined) return { code: CODE.INTERNAL, text: 'an answer without a message' };
     const answer = method.response.decodeFrom(new WireReader(first), 0);
-    this.#learn(call, message, answer);
+    this.#trackResponse(call, message, answer);
     return { message: plainOf(method.response, answer, this.mapping) };
   }
 
-  async #askInJson(
+  async #sendJson(
     method: Method,
     call: string,
-    asked: Ask['message'],
+    asked: ApiRequest['message'],
     as: string | undefined,
-  ): Promise<Answer> {
+  ): Promise<ApiResponse> {
     const message = messageOf(method.request, asked, this.mapping);
-    const answer = await askInJson(this.#url, call, method, message, this.#tokenOf(as));
+    const answer = await callJsonGateway(this.#url, call, method, message, this.#tokenOf(as));
     if ('text' in answer) return answer;
-    this.#learn(call, asked, answer.message);
+    this.#trackResponse(call, asked, answer.message);
     return { message: plainOf(method.response, answer.message, this.mapping) };
   }
 
@@ -131,18 +139,19 @@ export class ServerSide {
     return method;
   }
 
-  #learn(call: string, asked: Ask['message'], answer: GenericMessage): void {
+  #trackResponse(call: string, asked: ApiRequest['message'], answer: GenericMessage): void {
     if (call === 'Auth/Authenticate') {
       const name = String(asked['name']);
       const before = this.tokens.get(name);
       if (before !== undefined) this.tokens.set(`${name}-before`, before);
       this.tokens.set(name, String(answer['token']));
     }
-    if (call === 'Lease/LeaseGrant' && (asked['ID'] ?? 0) === 0) this.mapping.granted(answer['ID'] as bigint);
+    if (call === 'Lease/LeaseGrant' && (asked['ID'] ?? 0) === 0)
+      this.mapping.registerLease(answer['ID'] as bigint);
   }
 
   #tokenOf(as: string | undefined): string | undefined {
-    return as === 'stranger' ? STRANGER : this.tokens.get(as ?? '');
+    return as === 'stranger' ? UNKNOWN_TOKEN : this.tokens.get(as ?? '');
   }
 
   #request(call: string, as: string | undefined, needsLeader: boolean): ClientHttp2Stream {
@@ -158,7 +167,7 @@ export class ServerSide {
   }
 
   #call(call: string, bytes: Buffer, as: string | undefined, needsLeader = false) {
-    if (this.#gone !== undefined) throw new Error(this.#gone);
+    if (this.#sessionError !== undefined) throw new Error(this.#sessionError);
     const stream = this.#request(call, as, needsLeader);
     return new Promise<{ code: number; text: string; body: Buffer }>((resolve) => {
       const parts: Buffer[] = [];
@@ -170,7 +179,7 @@ export class ServerSide {
       const timer = setTimeout(() => {
         stream.close();
         end(CODE.DEADLINE_EXCEEDED, 'no answer in time');
-      }, ANSWER_LIMIT_MS);
+      }, RESPONSE_TIMEOUT_MS);
       stream.on('response', (headers) => {
         if (headers['grpc-status'] !== undefined) outcome = headers;
       });
@@ -188,7 +197,7 @@ export class ServerSide {
     });
   }
 
-  async #watch(message: Ask['message'], as: string, needsLeader: boolean): Promise<Answer> {
+  async #watch(message: ApiRequest['message'], as: string, needsLeader: boolean): Promise<ApiResponse> {
     const method = this.#method('Watch/Watch');
     let watch = this.watches.get(as);
     if (watch === undefined) {
@@ -207,15 +216,15 @@ export class ServerSide {
     const found = await this.until(() => {
       if (open.failed !== undefined) return `the stream failed: ${open.failed}`;
       return cancel === undefined ? open.created[before] : log?.canceled;
-    }, ANSWER_LIMIT_MS);
+    }, RESPONSE_TIMEOUT_MS);
     const made = open.logs.at(-1);
-    const { create_request: asked } = message as { create_request?: Ask['message'] };
+    const { create_request: asked } = message as { create_request?: ApiRequest['message'] };
     if (asked !== undefined && made !== undefined && logs < open.logs.length) made.request = asked;
     return { message: found ?? 'no answer in time' };
   }
 
   /** Makes `until` re-evaluate its condition after an external change. */
-  look(): void {
+  recheck(): void {
     this.#wake();
   }
 
@@ -282,12 +291,12 @@ export class ServerSide {
     const events = message['events'] as { kv: { mod_revision: number } }[];
     if (events.length > 0) {
       const [first, last] = [events[0]!, events.at(-1)!].map(({ kv }) =>
-        this.mapping.shownRevision(kv.mod_revision),
+        this.mapping.normalizeRevision(kv.mod_revision),
       );
       if (first! <= log.revision && !watch.fragment) log.events.push('a revision was split');
       log.revision = last!;
       const { revision } = message['header'] as { revision: number };
-      if (this.mapping.shownRevision(revision) < last!) log.events.push('a header behind its events');
+      if (this.mapping.normalizeRevision(revision) < last!) log.events.push('a header behind its events');
       log.events.push(...(shown['events'] as Plain[]));
     }
     watch.fragment = message['fragment'] === true;

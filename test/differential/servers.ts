@@ -6,11 +6,11 @@ import { spawn } from 'node:child_process';
 import type { ConfigInput } from '../../src/config.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { startServer } from '../../src/server.ts';
-import { endWithTest, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killOnExit, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
 
-export interface Running {
+export interface RunningServer {
   readonly url: string;
   stop(): Promise<void>;
 }
@@ -22,7 +22,7 @@ const configOf = (maxTxnOperations: number, door: ConfigInput['door']): ConfigIn
   node: { historyRevisions: 0 },
 });
 
-export async function startKvorum(maxTxnOperations: number): Promise<Running> {
+export async function startKvorum(maxTxnOperations: number): Promise<RunningServer> {
   const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
   const config = configOf(maxTxnOperations, door);
   const server = await startServer({ path: temporaryDirectory(), logger: silentLogger, config });
@@ -31,7 +31,7 @@ export async function startKvorum(maxTxnOperations: number): Promise<Running> {
 }
 
 /** Starts three nodes and returns the URL of a follower. */
-export async function startFollower(maxTxnOperations: number): Promise<Running> {
+export async function startFollower(maxTxnOperations: number): Promise<RunningServer> {
   const ports = await freePorts(6);
   const members = [1, 2, 3].map((id) => ({
     id,
@@ -61,7 +61,7 @@ export async function startEtcd(
   binary: string,
   maxTxnOperations: number,
   more: readonly string[] = [],
-): Promise<Running> {
+): Promise<RunningServer> {
   const [client, peer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`) as [string, string];
   const child = spawn(
     binary,
@@ -75,7 +75,7 @@ export async function startEtcd(
     ],
     { stdio: 'ignore' },
   );
-  endWithTest(child.pid!);
+  killOnExit(child.pid!);
   const exited = new Promise((resolve) => child.once('exit', resolve));
   await eventually('etcd answers', async () => {
     const { ok } = await fetch(`${client}/health`);

@@ -6,7 +6,7 @@
  */
 // needs: etcdctl, nats-server
 import * as assert from 'uvu/assert';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { blocksOf, PAGES } from './blocks.ts';
 import { type PageSetting, runPage } from './page_shell.ts';
@@ -70,6 +70,6 @@ test('every block says what it is', () => {
   );
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

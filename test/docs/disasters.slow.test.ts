@@ -1,7 +1,7 @@
 /** Reproduces each disaster in docs/disasters.md on fresh nodes, and recovers with the page's commands. */
 // waits: for nodes to start and to elect
 import * as assert from 'uvu/assert';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { type Block, blocksOf, textOf } from './blocks.ts';
 import { type PageSetting, runPage } from './page_shell.ts';
@@ -73,6 +73,6 @@ const DISASTERS: Readonly<Record<string, PageSetting>> = {
 for (const [heading, setting] of Object.entries(DISASTERS))
   test(heading, () => runPage(`${PAGE}, ${heading}`, blocksBelow(heading), setting));
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

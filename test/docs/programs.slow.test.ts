@@ -10,7 +10,7 @@ import { promisify } from 'node:util';
 import { transform } from 'esbuild';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
-import { endAll, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { test } from '../suite.ts';
@@ -18,7 +18,7 @@ import { type Block, blocksOf, PAGES, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 30_000;
 /** Pages whose programs are covered by other tests. */
-const ELSEWHERE: Readonly<Record<string, string>> = {
+const TESTED_ELSEWHERE: Readonly<Record<string, string>> = {
   'README.md': 'docs/readme.slow.test.ts',
   'docs/testing_your_app.md': 'sim/your_app',
 };
@@ -67,7 +67,7 @@ async function run({ page, line, text }: Block): Promise<void> {
   assert.is(stderr, '', `${page}:${line}`);
 }
 
-for (const page of PAGES.filter((name) => ELSEWHERE[name] === undefined)) {
+for (const page of PAGES.filter((name) => TESTED_ELSEWHERE[name] === undefined)) {
   const blocks = blocksOf(page).filter(({ language }) => language === 'ts' || language === 'js');
   if (blocks.length === 0 || (page === 'docs/nats.md' && binaries === undefined)) continue;
   test(`the programs of ${page}`, async () => {
@@ -84,7 +84,7 @@ for (const page of PAGES.filter((name) => ELSEWHERE[name] === undefined)) {
 test.after(async () => {
   await node.command.stop();
   await nats?.stop();
-  await endAll();
+  await killAll();
 });
 
 test.run();

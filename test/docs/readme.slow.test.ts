@@ -5,7 +5,7 @@ import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { listenOn } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
@@ -84,6 +84,6 @@ test('the program of the page runs in an empty project, with the package from a 
   assert.is(await bash('node app.mjs', project), 'Ada 2\nuser/1 Ada\nsomebody else does\n');
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

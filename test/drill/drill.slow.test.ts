@@ -6,12 +6,12 @@
 // waits: for nodes to start and to join, for scrapes, for the archive
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { drill } from './drill.ts';
 import { Report } from './report.ts';
 
-test.after(endAll);
+test.after(killAll);
 
 if (requireBinaries(['prometheus', 'weed']) !== undefined) {
   test('a year of an operator in a minute', async () => {

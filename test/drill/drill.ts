@@ -7,13 +7,13 @@ import { connect } from '../../src/connect.ts';
 import type { MemberInfo, NodeStatus } from '../../src/wire/messages/messages.ts';
 import { startSeaweed } from '../backup/seaweed.ts';
 import { requireBinaries } from '../binaries.ts';
-import { Command, type Ended, kvorum } from '../end_to_end/processes.ts';
+import { Command, kvorum, type ProcessResult } from '../end_to_end/processes.ts';
 import { writeExampleConfig } from '../monitoring/example_config.ts';
 import { Prometheus } from '../monitoring/prometheus.ts';
 import { unpackProgram } from '../releases/kept_program.ts';
 import { eventually } from '../waiting.ts';
 import { DrilledNodes, IDS } from './drilled_nodes.ts';
-import { ORDERS, Orders } from './orders.ts';
+import { ORDERS_PREFIX, Orders } from './orders.ts';
 import type { Report } from './report.ts';
 
 export const FIRST_RELEASE = '0.1.0';
@@ -41,11 +41,11 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     const { main } = unpackProgram(FIRST_RELEASE);
     await Promise.all(IDS.map((place) => nodes.start(place, { security: 'off', main })));
     const first = await open(nodes, {});
-    await enforceRights(first);
+    await enableAuth(first);
     await first.close();
     store = await open(nodes, { user: 'app', password: PASSWORD });
     orders.start(store, CALLERS);
-    await placed(orders, least);
+    await waitForOrders(orders, least);
     tell(`${CALLERS} clients place orders without a break from here on`);
   });
 
@@ -55,15 +55,15 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
       for (const place of IDS) {
         await nodes.stop(place);
         await nodes.start(place, { security: 'both' });
-        await nodesAreWell(run);
-        await placed(orders, orders.count + least);
+        await waitUntilHealthy(run);
+        await waitForOrders(orders, orders.count + least);
       }
       // Clients switch to TLS while the nodes accept both TLS and plaintext.
       await orders.stop();
       await store.close();
       store = await open(nodes, { user: 'app' }, 'app');
       orders.start(store, CALLERS);
-      tell(noFailure(orders));
+      tell(assertNoFailures(orders));
       tell(`the longest that a client waited: ${Math.round(orders.longestWaitMs)} ms`);
     },
   );
@@ -72,7 +72,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     for (const place of IDS) {
       await nodes.stop(place);
       await nodes.start(place, { security: 'require' });
-      await nodesAreWell(run);
+      await waitUntilHealthy(run);
     }
     await run.ok(['upgrade', 'finish']);
     const { level, waitingFor } = JSON.parse(await run.ok(['upgrade', 'status', '--json'])) as {
@@ -81,7 +81,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     };
     if (waitingFor !== '') throw new Error(`the upgrade waits for ${waitingFor}`);
     tell(`all members use what is new: level ${level}`);
-    tell(noFailure(orders));
+    tell(assertNoFailures(orders));
   });
 
   const prometheus = await Prometheus.start(
@@ -92,7 +92,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     await eventually('three nodes in Prometheus', async () =>
       (await prometheus.query('kvorum_up == 1')).length === 3 ? true : undefined,
     );
-    await whenRaised(prometheus, []);
+    await waitForAlerts(prometheus, []);
     tell('three nodes are up, no alert is raised');
   });
 
@@ -103,7 +103,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     { env: objects.env },
   );
   await report.step('Backed up to an object store', async (tell) => {
-    await placed(orders, orders.count + least);
+    await waitForOrders(orders, orders.count + least);
     const range = await eventually('a backup without gaps', async () => {
       const { status, stdout, stderr } = await run.any(
         ['backup', 'status', '--to', archive, '--json'],
@@ -118,11 +118,11 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
   await report.step('A prefix is deleted by mistake, and comes back', async (tell) => {
     await orders.stop();
     const { revision } = await store.put('app/last', 'before the mistake');
-    await run.ok(['delete', '--prefix', ORDERS]);
+    await run.ok(['delete', '--prefix', ORDERS_PREFIX]);
     const lost = await orders.missing(store);
     if (lost.length !== orders.count) throw new Error(`${lost.length} of ${orders.count} orders are gone`);
-    tell(`\`kvorum delete --prefix ${ORDERS}\` took ${lost.length} orders away`);
-    const past = ['--revision', String(revision), '--prefix', ORDERS];
+    tell(`\`kvorum delete --prefix ${ORDERS_PREFIX}\` took ${lost.length} orders away`);
+    const past = ['--revision', String(revision), '--prefix', ORDERS_PREFIX];
     await eventually('the archive to hold that revision', async () => {
       const { status } = await run.any(
         ['restore', '--into-cluster', '--from', archive, ...past, '--dry-run'],
@@ -131,18 +131,18 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
       return status === 0 ? true : undefined;
     });
     await run.ok(['restore', '--into-cluster', '--from', archive, ...past, '--yes'], objects.env);
-    await nothingMissing(orders, store);
+    await assertNoneMissing(orders, store);
     tell(`all are back, taken from the archive at revision ${revision}`);
     orders.start(store, CALLERS);
-    await placed(orders, orders.count + least);
+    await waitForOrders(orders, orders.count + least);
   });
 
   await report.step('Two of three machines are lost for good', async (tell) => {
     await orders.stop();
     await backup.stop();
     await store.close();
-    await Promise.all([nodes.lose(1), nodes.lose(2)]);
-    await whenRaised(prometheus, ['KvorumNoLeader', 'KvorumNodeDown']);
+    await Promise.all([nodes.destroyNode(1), nodes.destroyNode(2)]);
+    await waitForAlerts(prometheus, ['KvorumNoLeader', 'KvorumNodeDown']);
     tell('alerts: nodes are down, and there is no leader');
     await nodes.stop(3);
     await run.ok(['recover', nodes.dataOf(3), '--yes']);
@@ -156,17 +156,17 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     });
     store = await open(nodes, { user: 'app' }, 'app');
     orders.start(store, CALLERS);
-    await placed(orders, orders.count + least);
+    await waitForOrders(orders, orders.count + least);
     await orders.stop();
-    await nothingMissing(orders, store);
+    await assertNoneMissing(orders, store);
     tell(`a cluster of the one that was left, two empty nodes joined: all ${orders.count} orders are there`);
   });
 
   await report.step('At the end', async (tell) => {
-    await whenRaised(prometheus, []);
+    await waitForAlerts(prometheus, []);
     for (const place of IDS) await run.ok(['audit', 'verify', nodes.auditOf(place)]);
     tell('the audit logs are whole, no alert is raised');
-    tell(noFailure(orders));
+    tell(assertNoFailures(orders));
     await store.close();
     await nodes.stopAll();
     await prometheus.stop();
@@ -183,7 +183,7 @@ interface BackupStatus {
 interface Commands {
   /** Runs a command as root and returns its stdout. */
   ok(args: readonly string[], env?: NodeJS.ProcessEnv): Promise<string>;
-  any(args: readonly string[], env?: NodeJS.ProcessEnv): Promise<Ended>;
+  any(args: readonly string[], env?: NodeJS.ProcessEnv): Promise<ProcessResult>;
 }
 
 function commandsOf(nodes: DrilledNodes): Commands {
@@ -214,7 +214,7 @@ function open(
 }
 
 /** Enables auth with two users: root, and app with read-write access to `app/`. */
-async function enforceRights({ auth }: Store): Promise<void> {
+async function enableAuth({ auth }: Store): Promise<void> {
   await auth.addUser('root', PASSWORD);
   await auth.grantRole('root', 'root');
   await auth.addRole('app');
@@ -224,22 +224,22 @@ async function enforceRights({ auth }: Store): Promise<void> {
   await auth.enable();
 }
 
-const placed = (orders: Orders, count: number): Promise<true> =>
+const waitForOrders = (orders: Orders, count: number): Promise<true> =>
   eventually(`${count} orders`, () => (orders.count >= count ? true : undefined), 60_000);
 
-function noFailure({ failures, count }: Orders): string {
+function assertNoFailures({ failures, count }: Orders): string {
   if (failures.length > 0) throw new Error(`${failures.length} orders failed: ${failures[0]}`);
   return `${count.toLocaleString('en-US')} orders so far, none failed`;
 }
 
-async function nothingMissing(orders: Orders, store: Store): Promise<void> {
+async function assertNoneMissing(orders: Orders, store: Store): Promise<void> {
   const missing = await orders.missing(store);
   if (missing.length > 0)
     throw new Error(`${missing.length} of ${orders.count} orders are lost: ${missing[0]}`);
 }
 
 /** Waits until exactly these alerts are pending or firing. */
-async function whenRaised(prometheus: Prometheus, expected: readonly string[]): Promise<void> {
+async function waitForAlerts(prometheus: Prometheus, expected: readonly string[]): Promise<void> {
   let raised: string[] = [];
   const look = async (): Promise<true | undefined> => {
     const rules = await prometheus.rules();
@@ -252,7 +252,7 @@ async function whenRaised(prometheus: Prometheus, expected: readonly string[]): 
 }
 
 /** Waits until all nodes are healthy, have a leader and have caught up. */
-async function nodesAreWell(run: Commands): Promise<void> {
+async function waitUntilHealthy(run: Commands): Promise<void> {
   await eventually(
     'three nodes that are well',
     async () => {

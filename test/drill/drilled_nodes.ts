@@ -15,10 +15,10 @@ export const IDS = [1, 2, 3] as const;
 /**
  * TLS mode: `off` is plaintext only, `both` accepts either during the migration, and `require` is TLS only.
  */
-export type Security = 'off' | 'both' | 'require';
+export type TlsMode = 'off' | 'both' | 'require';
 
 export interface StartOptions {
-  readonly security: Security;
+  readonly security: TlsMode;
   /** Path to the CLI entry point of another release. */
   readonly main?: string | undefined;
   /**
@@ -28,7 +28,7 @@ export interface StartOptions {
   readonly args?: readonly string[];
 }
 
-export interface Files {
+export interface CertificateFiles {
   readonly certFile: string;
   readonly keyFile: string;
 }
@@ -60,7 +60,10 @@ export class DrilledNodes {
   }
 
   /** Starts the node in one of the three slots and waits until it listens. */
-  async start(place: number, { security, main, args = this.#founders() }: StartOptions): Promise<void> {
+  async start(
+    place: number,
+    { security, main, args = this.#initialClusterArgs() }: StartOptions,
+  ): Promise<void> {
     const data = this.dataOf(place);
     mkdirSync(data, { recursive: true, mode: 0o700 });
     const config = join(this.directory, `node-${place}`, 'config.json');
@@ -84,14 +87,14 @@ export class DrilledNodes {
   }
 
   /** Simulates the loss of a machine and its disk. */
-  async lose(place: number): Promise<void> {
+  async destroyNode(place: number): Promise<void> {
     await this.#running.get(place)?.stop('SIGKILL');
     this.#running.delete(place);
     rmSync(join(this.directory, `node-${place}`), { recursive: true, force: true });
   }
 
   /** Issues a client certificate for a user. */
-  clientFiles(user: string): Files {
+  clientFiles(user: string): CertificateFiles {
     return this.#issue(`client-${user}`, { commonName: user, usage: 'client' });
   }
 
@@ -111,12 +114,12 @@ export class DrilledNodes {
     ];
   }
 
-  #founders(): string[] {
+  #initialClusterArgs(): string[] {
     const list = IDS.map((id) => `${id}=${HOST}:${this.#ports[id + 2]}/${this.endpoints[id - 1]}`);
     return ['--cluster', list.join()];
   }
 
-  #config(place: number, security: Security): Record<string, unknown> {
+  #config(place: number, security: TlsMode): Record<string, unknown> {
     if (security === 'off') return {};
     // A replacement node gets a new id, so the certificate names only the host.
     const { certFile, keyFile } = this.#issue(`node-${place}`, {
@@ -128,7 +131,7 @@ export class DrilledNodes {
     return { tls: files, peerTls: files, audit: { directory: this.auditOf(place) } };
   }
 
-  #issue(name: string, options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>): Files {
+  #issue(name: string, options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>): CertificateFiles {
     const made = issueCertificate(this.#authority, { ...options, nowMs: Date.now() });
     const [certFile, keyFile] = [
       join(this.directory, `${name}.pem`),

@@ -8,7 +8,7 @@
  */
 import type { Store } from '../../src/client/types/store_types.ts';
 
-export const ORDERS = 'app/orders/';
+export const ORDERS_PREFIX = 'app/orders/';
 
 export class Orders {
   readonly failures: string[] = [];
@@ -41,14 +41,15 @@ export class Orders {
   /** Returns the keys of acknowledged orders that are lost or changed. */
   async missing(store: Store): Promise<string[]> {
     const found = new Map<string, string>();
-    for await (const { key, value } of store.scan({ prefix: ORDERS })) found.set(textOf(key), textOf(value));
+    for await (const { key, value } of store.scan({ prefix: ORDERS_PREFIX }))
+      found.set(textOf(key), textOf(value));
     return [...this.#acknowledged].filter(([key, value]) => found.get(key) !== value).map(([key]) => key);
   }
 
   async #place(store: Store): Promise<void> {
     while (!this.#stopping) {
       const number = ++this.#placed;
-      const key = `${ORDERS}${String(number).padStart(8, '0')}`;
+      const key = `${ORDERS_PREFIX}${String(number).padStart(8, '0')}`;
       const value = `order ${number}`;
       const startedMs = performance.now();
       try {

@@ -14,30 +14,30 @@ interface Step {
 
 export class Report {
   readonly #steps: Step[] = [];
-  readonly #say: (line: string) => void;
+  readonly #print: (line: string) => void;
 
   constructor(say: (line: string) => void) {
-    this.#say = say;
+    this.#print = say;
   }
 
   /** Runs one step. The step calls `tell` to add an observation to the report. */
   async step(title: string, run: (tell: (fact: string) => void) => Promise<void>): Promise<void> {
     const step: Step = { title, facts: [], tookMs: 0, error: undefined };
     this.#steps.push(step);
-    this.#say(`\n${this.#steps.length}. ${title}`);
+    this.#print(`\n${this.#steps.length}. ${title}`);
     const startedMs = performance.now();
     try {
       await run((fact) => {
         step.facts.push(fact);
-        this.#say(`   ${fact}`);
+        this.#print(`   ${fact}`);
       });
     } catch (error) {
       step.error = error instanceof Error ? error.message : String(error);
-      this.#say(`   FAILED: ${step.error}`);
+      this.#print(`   FAILED: ${step.error}`);
       throw error;
     } finally {
       step.tookMs = performance.now() - startedMs;
-      this.#say(`   (${seconds(step.tookMs)})`);
+      this.#print(`   (${formatSeconds(step.tookMs)})`);
     }
   }
 
@@ -53,9 +53,14 @@ export class Report {
   get text(): string {
     const totalMs = this.#steps.reduce((sum, { tookMs }) => sum + tookMs, 0);
     const outcome = this.failed === 0 ? 'Everything went as it should.' : 'The drill failed.';
-    const lines = ['# Drill', '', `${outcome} ${this.#steps.length} steps, ${seconds(totalMs)}.`];
+    const lines = ['# Drill', '', `${outcome} ${this.#steps.length} steps, ${formatSeconds(totalMs)}.`];
     for (const [at, { title, facts, tookMs, error }] of this.#steps.entries()) {
-      lines.push('', `## ${at + 1}. ${title} (${seconds(tookMs)})`, '', ...facts.map((fact) => `- ${fact}`));
+      lines.push(
+        '',
+        `## ${at + 1}. ${title} (${formatSeconds(tookMs)})`,
+        '',
+        ...facts.map((fact) => `- ${fact}`),
+      );
       if (error !== undefined) lines.push(`- **Failed**: ${error}`);
     }
     return `${lines.join('\n')}\n`;
@@ -66,4 +71,4 @@ export class Report {
   }
 }
 
-const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;
+const formatSeconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;

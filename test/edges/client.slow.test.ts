@@ -19,8 +19,8 @@ import { FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { frame } from '../api/raw_client.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
-import { count, edgeParameters, edgeRuns, report } from './edge_guard.ts';
-import { type Step, spoilt, steps } from './mutations.ts';
+import { countInput, edgeParameters, edgeRuns, report } from './edge_guard.ts';
+import { mutate, type Step, steps } from './mutations.ts';
 
 const RUNS = edgeRuns(8);
 const CALL_TIMEOUT_MS = 120;
@@ -36,7 +36,7 @@ const LIMITS = {
 };
 
 /** Mutations for successive frames from the node. An empty plan forwards the frames unchanged. */
-interface Plan {
+interface MutationPlan {
   readonly frames: readonly {
     readonly how: readonly Step[];
     readonly opcode: number;
@@ -49,9 +49,9 @@ interface Plan {
 }
 
 /** Forwards requests to a node and corrupts its responses. */
-class SpoilingProxy {
+class CorruptingProxy {
   address = '';
-  plan: Plan = { frames: [], greeting: false, raw: false };
+  plan: MutationPlan = { frames: [], greeting: false, raw: false };
   private readonly target: string;
   private readonly sockets = new Set<Socket>();
   private readonly server = createServer((client) => this.accept(client));
@@ -69,7 +69,7 @@ class SpoilingProxy {
     this.address = `127.0.0.1:${address.port}`;
   }
 
-  use(plan: Plan): void {
+  use(plan: MutationPlan): void {
     this.plan = plan;
     this.at = 0;
   }
@@ -115,14 +115,14 @@ class SpoilingProxy {
     const { how, opcode: by, early } = frames[this.at++ % frames.length]!;
     const other = this.previous;
     this.previous = payload;
-    if (raw) return spoilt(plain, other, how);
+    if (raw) return mutate(plain, other, how);
     // Occasionally send another response under this request id, or change the opcode.
-    const now = early ? other : spoilt(payload, other, how);
+    const now = early ? other : mutate(payload, other, how);
     return frame(by === 0 ? opcode : by, requestId, (writer) => void writer.raw(now));
   }
 }
 
-const plan: fc.Arbitrary<Plan> = fc.record({
+const plan: fc.Arbitrary<MutationPlan> = fc.record({
   frames: fc.array(
     fc.record({
       how: fc.oneof(steps, fc.constant([])),
@@ -145,12 +145,12 @@ const plan: fc.Arbitrary<Plan> = fc.record({
 });
 
 /** Runs a call and checks that any failure is a KvError caused by the node, not by a client bug. */
-async function settles(what: string, run: () => Promise<unknown>): Promise<void> {
+async function assertSettles(what: string, run: () => Promise<unknown>): Promise<void> {
   try {
     await run();
-    count(`client ${what}`, true);
+    countInput(`client ${what}`, true);
   } catch (error) {
-    count(`client ${what}`, false);
+    countInput(`client ${what}`, false);
     if (!(error instanceof KvError))
       throw new Error(`${what}: ${error instanceof Error ? error.stack : String(error)}`);
     // An INTERNAL that wraps a non-KvError is a client bug. An INTERNAL without a cause came from the wire.
@@ -161,7 +161,7 @@ async function settles(what: string, run: () => Promise<unknown>): Promise<void>
 }
 
 async function drain(what: string, stream: AsyncIterable<unknown>, most: number): Promise<void> {
-  await settles(what, async () => {
+  await assertSettles(what, async () => {
     let left = most;
     for await (const _one of stream) if (--left === 0) return;
   });
@@ -172,12 +172,12 @@ async function useStore(store: Store): Promise<void> {
   const watching = new AbortController();
   const watch = drain('watch', store.watch({ prefix: '', fromRevision: 1, signal: watching.signal }), 5);
   await Promise.all([
-    settles('put', () => store.put('a', 'one', more)),
-    settles('get', () => store.get('a', more)),
-    settles('getEntry', () => store.getEntry('b', more)),
-    settles('delete', () => store.delete('b', more)),
-    settles('touch', () => store.touch('a', { ttlMs: 100_000, ...more })),
-    settles('batch', () =>
+    assertSettles('put', () => store.put('a', 'one', more)),
+    assertSettles('get', () => store.get('a', more)),
+    assertSettles('getEntry', () => store.getEntry('b', more)),
+    assertSettles('delete', () => store.delete('b', more)),
+    assertSettles('touch', () => store.touch('a', { ttlMs: 100_000, ...more })),
+    assertSettles('batch', () =>
       store.batch(
         [
           { type: 'put', key: 'c', value: '3' },
@@ -186,7 +186,7 @@ async function useStore(store: Store): Promise<void> {
         more,
       ),
     ),
-    settles('txn', () =>
+    assertSettles('txn', () =>
       store.txn(
         {
           compare: [{ key: 'a', exists: true }],
@@ -212,7 +212,7 @@ test('a client of a node that answers nonsense', async () => {
     limits: config.limits,
     ports: realPorts(),
   });
-  const proxy = new SpoilingProxy(door.address);
+  const proxy = new CorruptingProxy(door.address);
   await proxy.start();
   const endpoints = [proxy.address];
   try {
@@ -220,19 +220,19 @@ test('a client of a node that answers nonsense', async () => {
       fc.asyncProperty(plan, async (how) => {
         proxy.use(how.greeting ? how : { ...how, frames: [] });
         let store: Store | undefined;
-        await settles('connect', async () => {
+        await assertSettles('connect', async () => {
           store = await connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS });
         });
         proxy.use(how);
         if (store !== undefined) {
           await useStore(store);
-          await settles('close', () => store!.close());
+          await assertSettles('close', () => store!.close());
         }
         const admin = connectAdmin({ endpoints, ports: realPorts(), timeoutMs: CALL_TIMEOUT_MS });
         await Promise.all([
-          settles('status', () => admin.status()),
-          settles('statuses', () => admin.clusterStatus()),
-          settles('members', () => admin.members()),
+          assertSettles('status', () => admin.status()),
+          assertSettles('statuses', () => admin.clusterStatus()),
+          assertSettles('members', () => admin.members()),
         ]);
         await admin.close();
         assert.not(lab.node(1).ended.is);

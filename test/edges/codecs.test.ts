@@ -75,25 +75,25 @@ import {
   safeInteger,
   someBytes,
 } from '../wire/command_arbitraries.ts';
-import { edgeParameters, edgeRuns, guarded, report, shownBytes, tallyOf } from './edge_guard.ts';
-import { noise, spoilt, steps } from './mutations.ts';
+import { edgeParameters, edgeRuns, formatHex, guarded, report, tallyOf } from './edge_guard.ts';
+import { mutate, noise, steps } from './mutations.ts';
 import {
   clusterId,
   commandBytes,
   configurationBytes,
+  encodedWith,
   entryBytes,
   errorBytes,
   kvError,
-  leaseAnswers,
+  leaseResponses,
   members,
   raftBytes,
-  readLeaseAnswers,
+  readLeaseResponses,
   resultBytes,
   stateBytes,
   status,
   text,
-  writeLeaseAnswers,
-  written,
+  writeLeaseResponses,
 } from './valid_inputs.ts';
 
 const RUNS = edgeRuns(400);
@@ -123,7 +123,7 @@ function payload<T>(
 ): Codec<unknown> {
   return define<T>({
     name,
-    valid: written(values, write),
+    valid: encodedWith(values, write),
     decode: (bytes) => read(new ByteReader(bytes)),
     encode: (value) => {
       const writer = new ByteWriter();
@@ -136,7 +136,7 @@ function payload<T>(
 }
 
 /** Wraps `read` so that it rejects trailing bytes, which not every reader does. */
-function whole<T>(read: (reader: ByteReader) => T): (reader: ByteReader) => T {
+function requireEnd<T>(read: (reader: ByteReader) => T): (reader: ByteReader) => T {
   return (reader) => {
     const value = read(reader);
     reader.expectEnd();
@@ -193,7 +193,7 @@ const codecs: Codec<unknown>[] = [
     name: 'result',
     valid: resultBytes,
     codes: VERSIONED,
-    decode: (bytes) => whole(decodeResult)(new ByteReader(bytes)),
+    decode: (bytes) => requireEnd(decodeResult)(new ByteReader(bytes)),
     encode: (value) => {
       const writer = new ByteWriter();
       encodeResult(value, writer);
@@ -212,7 +212,7 @@ const codecs: Codec<unknown>[] = [
   define({
     name: 'error',
     valid: errorBytes,
-    decode: (bytes) => whole(decodeError)(new ByteReader(bytes)),
+    decode: (bytes) => requireEnd(decodeError)(new ByteReader(bytes)),
     encode: (error) => {
       const writer = new ByteWriter();
       encodeError(writer, error);
@@ -391,7 +391,7 @@ const codecs: Codec<unknown>[] = [
     'alarms',
     fc.record({ revision: safeInteger, alarms }),
     writeAlarmsResponse,
-    whole(readAlarmsResponse),
+    requireEnd(readAlarmsResponse),
     false,
   ),
   payload(
@@ -430,11 +430,11 @@ const codecs: Codec<unknown>[] = [
     readUpgradeStatus,
     false,
   ),
-  payload('answers about leases', leaseAnswers, writeLeaseAnswers, readLeaseAnswers, true),
+  payload('answers about leases', leaseResponses, writeLeaseResponses, readLeaseResponses, true),
 ];
 
 /** Converts a decoded value to plain data for comparison. */
-function said(value: unknown): unknown {
+function toComparable(value: unknown): unknown {
   if (!(value instanceof Error)) return plain(value);
   const { message, ...fields } = value as Error & Record<string, unknown>;
   return plain({ message, ...fields });
@@ -447,9 +447,9 @@ function check(codec: Codec<unknown>, bytes: Uint8Array): void {
   const encoded = codec.encode(outcome.value);
   if (codec.exact) {
     if (Buffer.compare(encoded, bytes) !== 0)
-      throw new Error(`${name}: taken, but has another encoding: ${shownBytes(bytes)}`);
+      throw new Error(`${name}: taken, but has another encoding: ${formatHex(bytes)}`);
   } else {
-    assert.equal(said(codec.decode(encoded)), said(outcome.value), shownBytes(bytes));
+    assert.equal(toComparable(codec.decode(encoded)), toComparable(outcome.value), formatHex(bytes));
   }
 }
 
@@ -457,7 +457,7 @@ for (const codec of codecs) {
   test(`${codec.name}: spoilt bytes are refused, or are another valid input`, () => {
     fc.assert(
       fc.property(codec.valid, codec.valid, steps, (bytes, other, how) =>
-        check(codec, spoilt(bytes, other, how)),
+        check(codec, mutate(bytes, other, how)),
       ),
       edgeParameters(RUNS),
     );

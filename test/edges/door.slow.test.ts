@@ -31,15 +31,23 @@ import { writeLogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { type Frame, frame, getFields, putFields, RawClient, stored, withDoor } from '../api/raw_client.ts';
+import {
+  type Frame,
+  frame,
+  getFields,
+  putFields,
+  RawClient,
+  toStoredKey,
+  withDoor,
+} from '../api/raw_client.ts';
 import { key, NO_ID, put, range, remove, Store, touch, txn, write } from '../kv/commands.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { rangeSelection, safeInteger } from '../wire/command_arbitraries.ts';
-import { count, edgeParameters, edgeRuns, report } from './edge_guard.ts';
-import { noise, spoilt, steps } from './mutations.ts';
-import { written } from './valid_inputs.ts';
+import { countInput, edgeParameters, edgeRuns, report } from './edge_guard.ts';
+import { mutate, noise, steps } from './mutations.ts';
+import { encodedWith } from './valid_inputs.ts';
 
 const RUNS = edgeRuns(60);
 const MAX_FRAMES = 20;
@@ -104,7 +112,7 @@ function request<T>(
   values: fc.Arbitrary<T>,
   fields: (writer: ByteWriter, value: T) => void,
 ): fc.Arbitrary<Request> {
-  return written(fc.tuple(timeoutMs, values), (writer, [limitMs, value]) =>
+  return encodedWith(fc.tuple(timeoutMs, values), (writer, [limitMs, value]) =>
     fields(writer.varint(limitMs), value),
   ).map((payload) => ({ opcode, payload }));
 }
@@ -224,7 +232,7 @@ const HELLO = frame(OPCODE.HELLO, 0, (writer) =>
 const LAST_PING = 0xffff_ff00;
 
 /** Throws if a response carries an error code that client input must never cause. */
-function checkAnswer(answer: Frame): void {
+function checkResponse(answer: Frame): void {
   if (answer.opcode !== OPCODE.ERROR && answer.opcode !== OPCODE.GOAWAY) {
     if (answer.opcode !== OPCODE.STREAM_END || answer.reader.remaining === 0) return;
   }
@@ -234,21 +242,21 @@ function checkAnswer(answer: Frame): void {
 }
 
 /** Sends HELLO and then `stream`. Waits until the door has processed all of it or closed the connection. */
-async function play(door: TcpDoor, stream: Uint8Array): Promise<void> {
+async function sendStream(door: TcpDoor, stream: Uint8Array): Promise<void> {
   const client = new RawClient(door.address);
   try {
     client.socket.write(HELLO);
     client.socket.write(stream);
     client.socket.write(frame(OPCODE.PING, LAST_PING, () => undefined));
     await client.until(() => client.ended || client.frames.some((one) => one.requestId === LAST_PING));
-    for (const answer of client.frames) checkAnswer(answer);
-    count('door', !client.ended);
+    for (const answer of client.frames) checkResponse(answer);
+    countInput('door', !client.ended);
   } finally {
     client.socket.destroy();
   }
 }
 
-async function stillServes(door: TcpDoor): Promise<void> {
+async function assertStillServes(door: TcpDoor): Promise<void> {
   const client = new RawClient(door.address);
   try {
     await client.hello();
@@ -264,7 +272,7 @@ async function stillServes(door: TcpDoor): Promise<void> {
   }
 }
 
-const spoiltRequests = (requests: fc.Arbitrary<Request>) =>
+const mutatedRequests = (requests: fc.Arbitrary<Request>) =>
   fc.array(
     fc.tuple(
       requests,
@@ -299,14 +307,14 @@ async function withRealNode(run: (door: TcpDoor, lab: ClusterLab) => Promise<voi
 test('spoilt requests to a real node harm nobody else', async () => {
   await withRealNode(async (door, lab) => {
     await fc.assert(
-      fc.asyncProperty(spoiltRequests(dataRequest), async (requests) => {
+      fc.asyncProperty(mutatedRequests(dataRequest), async (requests) => {
         const frames = requests.map(([{ opcode, payload }, other, how, swapped], i) => {
           // Occasionally use the opcode of another request.
           const under = swapped >= 0 && swapped < 8 ? other.opcode : opcode;
-          return frame(under, i + 1, (writer) => void writer.raw(spoilt(payload, other.payload, how)));
+          return frame(under, i + 1, (writer) => void writer.raw(mutate(payload, other.payload, how)));
         });
-        await play(door, Buffer.concat(frames));
-        await stillServes(door);
+        await sendStream(door, Buffer.concat(frames));
+        await assertStillServes(door);
         assert.not(lab.node(1).ended.is, String(lab.node(1).ended.reason));
       }),
       edgeParameters(RUNS),
@@ -317,14 +325,14 @@ test('spoilt requests to a real node harm nobody else', async () => {
 test('spoilt requests about members, and unknown opcodes, harm nobody else', async () => {
   await withDoor(async (door) => {
     await fc.assert(
-      fc.asyncProperty(spoiltRequests(adminRequest), async (requests) => {
+      fc.asyncProperty(mutatedRequests(adminRequest), async (requests) => {
         const frames = requests.map(([{ opcode, payload }, other, how, swapped], i) =>
           frame(swapped < 0 ? opcode : swapped, i + 1, (writer) => {
-            writer.raw(spoilt(payload, other.payload, how));
+            writer.raw(mutate(payload, other.payload, how));
           }),
         );
-        await play(door, Buffer.concat(frames));
-        await stillServes(door);
+        await sendStream(door, Buffer.concat(frames));
+        await assertStillServes(door);
       }),
       edgeParameters(RUNS),
     );
@@ -345,12 +353,12 @@ test('spoilt streams: frames cut, spliced and with wrong lengths', async () => {
             ),
           );
           const client = new RawClient(door.address);
-          client.socket.write(spoilt(Buffer.concat([HELLO, stream]), more, how));
+          client.socket.write(mutate(Buffer.concat([HELLO, stream]), more, how));
           client.socket.end();
           await client.until(() => client.ended);
-          for (const answer of client.frames) if (answer.opcode !== OPCODE.WELCOME) checkAnswer(answer);
-          count('door stream', client.frames.length > 0);
-          await stillServes(door);
+          for (const answer of client.frames) if (answer.opcode !== OPCODE.WELCOME) checkResponse(answer);
+          countInput('door stream', client.frames.length > 0);
+          await assertStillServes(door);
         },
       ),
       edgeParameters(RUNS),
@@ -417,7 +425,7 @@ test('a record that cannot be written ends its stream, and the connection goes o
       },
       previous: undefined,
     };
-    const range = { start: stored(''), end: USER_SPACE_END };
+    const range = { start: toStoredKey(''), end: USER_SPACE_END };
     const scan = {
       ...range,
       level: 'linearizable' as const,
@@ -444,7 +452,7 @@ test('a put with a lease above 2^63, which is a negative one, can be read, scann
   await withRealNode(async (door, lab) => {
     const client = new RawClient(door.address);
     await client.hello();
-    const watch = { start: stored(''), end: USER_SPACE_END, fromRevision: 1, prevKv: true };
+    const watch = { start: toStoredKey(''), end: USER_SPACE_END, fromRevision: 1, prevKv: true };
     client.send(OPCODE.WATCH, 9, (writer) => writeWatch(writer.varint(0).varint(1 << 20), watch));
     for (const [i, big] of [2n ** 64n - 1n, 2n ** 63n].entries()) {
       const grant = encodeCommand({ type: 'leaseGrant', id: NO_ID, lease: big, ttlMs: 60_000 });
@@ -465,7 +473,7 @@ test('a put with a lease above 2^63, which is a negative one, can be read, scann
       level: 'linearizable' as const,
       minRevision: 0,
       revision: 0,
-      start: stored(''),
+      start: toStoredKey(''),
       end: USER_SPACE_END,
       reverse: false,
       limit: 10,
@@ -478,7 +486,7 @@ test('a put with a lease above 2^63, which is a negative one, can be read, scann
     assert.is(readPage(page.reader).records.length, 1);
     assert.is((await client.next(9)).opcode, OPCODE.STREAM_DATA);
     client.socket.destroy();
-    await stillServes(door);
+    await assertStillServes(door);
     assert.not(lab.node(1).ended.is, String(lab.node(1).ended.reason));
   });
 });

@@ -16,9 +16,9 @@ import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { ByteReader } from '../../src/wire/bytes/varint.ts';
 
 /** Allocation allowance that is independent of the input size. */
-const FREE_BYTES = 64 * 1024;
+const BASE_ALLOWANCE_BYTES = 64 * 1024;
 /** Allocation allowance per input byte. Small records take more memory decoded than encoded. */
-const BYTES_PER_BYTE = 64;
+const ALLOCATION_FACTOR = 64;
 const READS_PER_BYTE = 8;
 
 /** Returns the number of inputs to try: KVORUM_EDGE_RUNS if set, otherwise `quick`. */
@@ -53,7 +53,7 @@ export interface Usage {
 
 let usage: Usage | undefined;
 
-function asked(bytes: number): void {
+function recordAllocation(bytes: number): void {
   if (usage === undefined || !(bytes > 0)) return;
   usage.bytes += bytes;
   if (bytes > usage.largest) usage.largest = bytes;
@@ -71,9 +71,13 @@ function countingConstructor(original: new (...given: never[]) => object, bytesE
   return new Proxy(original, {
     construct(target, given: unknown[], newTarget) {
       const first = given[0];
-      if (typeof first === 'number' && given.length === 1) asked(first * bytesEach);
-      else if (ArrayBuffer.isView(first)) asked(first.byteLength);
-      return Reflect.construct(target, given, newTarget === stands.get(original) ? target : newTarget);
+      if (typeof first === 'number' && given.length === 1) recordAllocation(first * bytesEach);
+      else if (ArrayBuffer.isView(first)) recordAllocation(first.byteLength);
+      return Reflect.construct(
+        target,
+        given,
+        newTarget === countingProxies.get(original) ? target : newTarget,
+      );
     },
   });
 }
@@ -81,19 +85,19 @@ function countingConstructor(original: new (...given: never[]) => object, bytesE
 function countingFunction(original: (...given: never[]) => unknown): unknown {
   return new Proxy(original, {
     apply(target, self, given: unknown[]) {
-      if (typeof given[0] === 'number') asked(given[0]);
+      if (typeof given[0] === 'number') recordAllocation(given[0]);
       return Reflect.apply(target, self, given);
     },
   });
 }
 
-const stands = new Map<unknown, unknown>();
+const countingProxies = new Map<unknown, unknown>();
 const swaps: Swap[] = [];
 
 function swapConstructor(name: string, bytesEach: number): void {
   const original = Reflect.get(globalThis, name) as new (...given: never[]) => object;
   const counting = countingConstructor(original, bytesEach);
-  stands.set(original, counting);
+  countingProxies.set(original, counting);
   swaps.push({ owner: globalThis, name, original, counting });
 }
 
@@ -109,14 +113,14 @@ for (const [name, bytesEach] of [
 for (const name of ['alloc', 'allocUnsafe', 'allocUnsafeSlow'] as const)
   swaps.push({ owner: Buffer, name, original: Buffer[name], counting: countingFunction(Buffer[name]) });
 
-const plainU8 = ByteReader.prototype.u8;
+const originalU8 = ByteReader.prototype.u8;
 swaps.push({
   owner: ByteReader.prototype,
   name: 'u8',
-  original: plainU8,
+  original: originalU8,
   counting: function u8(this: ByteReader): number {
     if (usage !== undefined) usage.reads++;
-    return plainU8.call(this);
+    return originalU8.call(this);
   },
 });
 
@@ -131,7 +135,7 @@ export type Outcome<T> =
 /** Input counts per name, as [accepted, rejected]. */
 const tally = new Map<string, [number, number]>();
 
-export function count(name: string, taken: boolean): void {
+export function countInput(name: string, taken: boolean): void {
   const counts = tally.get(name) ?? [0, 0];
   counts[taken ? 0 : 1]++;
   tally.set(name, counts);
@@ -151,13 +155,13 @@ export function report(): void {
 }
 
 /** Formats bytes as truncated hex for an error message. */
-export function shownBytes(bytes: Uint8Array): string {
+export function formatHex(bytes: Uint8Array): string {
   const hex = Buffer.from(bytes.subarray(0, 400)).toString('hex');
   return `${bytes.length} B ${hex}${bytes.length > 400 ? '...' : ''}`;
 }
 
 function checkUsage(name: string, inputBytes: number, used: Usage, input: () => string): void {
-  const mayTake = FREE_BYTES + inputBytes * BYTES_PER_BYTE;
+  const mayTake = BASE_ALLOWANCE_BYTES + inputBytes * ALLOCATION_FACTOR;
   if (used.bytes > mayTake)
     throw new Error(
       `${name}: ${used.bytes} bytes allocated (${used.largest} at once) for ${inputBytes} bytes: ${input()}`,
@@ -167,7 +171,7 @@ function checkUsage(name: string, inputBytes: number, used: Usage, input: () => 
 }
 
 /** Returns `error` if it is a KvError with one of `codes`, and throws otherwise. */
-export function expected(
+export function requireAllowedError(
   name: string,
   error: unknown,
   codes: readonly ErrorCode[],
@@ -190,7 +194,7 @@ export function guarded<T>(
   decode: () => T,
 ): Outcome<T> {
   const used: Usage = { bytes: 0, largest: 0, reads: 0 };
-  const input = () => shownBytes(bytes);
+  const input = () => formatHex(bytes);
   let outcome: { value: T } | { thrown: unknown };
   usage = used;
   install('counting');
@@ -204,11 +208,11 @@ export function guarded<T>(
   }
   checkUsage(name, bytes.length, used, input);
   if ('value' in outcome) {
-    count(name, true);
+    countInput(name, true);
     return { ok: true, value: outcome.value };
   }
-  const error = expected(name, outcome.thrown, codes, input);
-  count(name, false);
+  const error = requireAllowedError(name, outcome.thrown, codes, input);
+  countInput(name, false);
   return { ok: false, error };
 }
 
@@ -243,10 +247,10 @@ export async function guardedAsync<T>(
       `${name}: ${used.largest} bytes allocated at once for ${inputBytes} bytes of files: ${input()}`,
     );
   if ('value' in outcome) {
-    count(name, true);
+    countInput(name, true);
     return { ok: true, value: outcome.value };
   }
-  const error = expected(name, outcome.thrown, codes, input);
-  count(name, false);
+  const error = requireAllowedError(name, outcome.thrown, codes, input);
+  countInput(name, false);
   return { ok: false, error };
 }

@@ -13,13 +13,13 @@ import { frame } from '../api/raw_client.ts';
 import { test } from '../suite.ts';
 import { framed } from '../transports/tcp_lab.ts';
 import { edgeParameters, edgeRuns, guarded, report } from './edge_guard.ts';
-import { noise, spoilt, steps } from './mutations.ts';
+import { mutate, noise, steps } from './mutations.ts';
 
 const RUNS = edgeRuns(600);
 const LIMIT = 5_000;
 
 const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { minLength: 1, maxLength: 12 });
-const cuts = fc.array(fc.oneof(fc.constant(1), fc.integer({ min: 1, max: 40 }), fc.nat(2_000)), {
+const chunkSizes = fc.array(fc.oneof(fc.constant(1), fc.integer({ min: 1, max: 40 }), fc.nat(2_000)), {
   minLength: 1,
   maxLength: 20,
 });
@@ -35,7 +35,7 @@ function chunksOf(stream: Uint8Array, sizes: readonly number[]): Uint8Array[] {
   return chunks;
 }
 
-interface Said {
+interface ParseResult {
   readonly frames: string[];
   readonly error: string | undefined;
 }
@@ -44,7 +44,7 @@ interface Said {
  * Reference parser that reads a whole stream at once.
  * @param headerBytes size of the frame header after the length prefix; the length includes it
  */
-function plainly(stream: Uint8Array, headerBytes: number): Said {
+function referenceParse(stream: Uint8Array, headerBytes: number): ParseResult {
   const view = new DataView(stream.buffer, stream.byteOffset, stream.byteLength);
   const frames: string[] = [];
   for (let at = 0; at + 4 <= stream.length; ) {
@@ -58,7 +58,7 @@ function plainly(stream: Uint8Array, headerBytes: number): Said {
   return { frames, error: undefined };
 }
 
-function byFrameReader(stream: Uint8Array, chunks: readonly Uint8Array[]): Said {
+function parseWithReader(stream: Uint8Array, chunks: readonly Uint8Array[]): ParseResult {
   const frames: string[] = [];
   const outcome = guarded('client frames', stream, CODES, () => {
     const reader = new FrameReader(LIMIT);
@@ -77,7 +77,7 @@ function byFrameReader(stream: Uint8Array, chunks: readonly Uint8Array[]): Said 
   return { frames, error: outcome.ok ? undefined : outcome.error.code };
 }
 
-function byFrameDecoder(stream: Uint8Array, chunks: readonly Uint8Array[]): Said {
+function parseWithDecoder(stream: Uint8Array, chunks: readonly Uint8Array[]): ParseResult {
   const frames: string[] = [];
   const outcome = guarded('peer frames', stream, CODES, () => {
     const decoder = new FrameDecoder(LIMIT);
@@ -89,11 +89,11 @@ function byFrameDecoder(stream: Uint8Array, chunks: readonly Uint8Array[]): Said
 
 test('the client protocol: spoilt streams in any chunks', () => {
   fc.assert(
-    fc.property(payloads, steps, noise, cuts, (list, how, other, sizes) => {
+    fc.property(payloads, steps, noise, chunkSizes, (list, how, other, sizes) => {
       const valid = Buffer.concat(list.map((one, i) => frame(i, i, (writer) => void writer.raw(one))));
-      const stream = spoilt(valid, other, how);
-      const said = byFrameReader(stream, chunksOf(stream, sizes));
-      assert.equal(said, plainly(stream, FRAME_HEADER_BYTES - 4));
+      const stream = mutate(valid, other, how);
+      const said = parseWithReader(stream, chunksOf(stream, sizes));
+      assert.equal(said, referenceParse(stream, FRAME_HEADER_BYTES - 4));
     }),
     edgeParameters(RUNS),
   );
@@ -101,10 +101,10 @@ test('the client protocol: spoilt streams in any chunks', () => {
 
 test('peers: spoilt streams in any chunks', () => {
   fc.assert(
-    fc.property(payloads, steps, noise, cuts, (list, how, other, sizes) => {
-      const stream = spoilt(Buffer.concat(list.map(framed)), other, how);
-      const said = byFrameDecoder(stream, chunksOf(stream, sizes));
-      assert.equal(said, plainly(stream, 0));
+    fc.property(payloads, steps, noise, chunkSizes, (list, how, other, sizes) => {
+      const stream = mutate(Buffer.concat(list.map(framed)), other, how);
+      const said = parseWithDecoder(stream, chunksOf(stream, sizes));
+      assert.equal(said, referenceParse(stream, 0));
     }),
     edgeParameters(RUNS),
   );
@@ -112,9 +112,12 @@ test('peers: spoilt streams in any chunks', () => {
 
 test('noise in any chunks', () => {
   fc.assert(
-    fc.property(noise, cuts, (stream, sizes) => {
-      assert.equal(byFrameReader(stream, chunksOf(stream, sizes)), plainly(stream, FRAME_HEADER_BYTES - 4));
-      assert.equal(byFrameDecoder(stream, chunksOf(stream, sizes)), plainly(stream, 0));
+    fc.property(noise, chunkSizes, (stream, sizes) => {
+      assert.equal(
+        parseWithReader(stream, chunksOf(stream, sizes)),
+        referenceParse(stream, FRAME_HEADER_BYTES - 4),
+      );
+      assert.equal(parseWithDecoder(stream, chunksOf(stream, sizes)), referenceParse(stream, 0));
     }),
     edgeParameters(Math.ceil(RUNS / 2)),
   );

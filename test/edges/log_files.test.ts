@@ -21,8 +21,8 @@ import {
 import { RangeChecksums } from '../../src/storage/log/segments/range_checksums.ts';
 import { contents, entry, LOG_PATH, openLog, VirtualPorts } from '../storage/log/log_fixture.ts';
 import { test } from '../suite.ts';
-import { edgeParameters, edgeRuns, guardedAsync, report, shownBytes } from './edge_guard.ts';
-import { noise, spoilt, steps } from './mutations.ts';
+import { edgeParameters, edgeRuns, formatHex, guardedAsync, report } from './edge_guard.ts';
+import { mutate, noise, steps } from './mutations.ts';
 import { resealSegment } from './resealed.ts';
 
 const RUNS = edgeRuns(250);
@@ -55,7 +55,7 @@ async function diskOf(files: readonly File[]): Promise<MemoryDisk> {
 }
 
 /** Builds a log with entries of several terms and hard state updates, in several segments. */
-async function specimen(): Promise<File[]> {
+async function buildSampleLog(): Promise<File[]> {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ...OPTIONS, ports });
@@ -68,7 +68,7 @@ async function specimen(): Promise<File[]> {
   return filesOf(disk);
 }
 
-const files = await specimen();
+const files = await buildSampleLog();
 const whole = contents(await openLog(await diskOf(files), OPTIONS));
 const totalBytes = files.reduce((sum, { bytes }) => sum + bytes.length, 0);
 
@@ -80,13 +80,16 @@ const damage = fc.record({
   again: fc.option(fc.tuple(fc.nat(files.length - 1), steps), { nil: undefined }),
   move: fc.constantFrom('none', 'none', 'none', 'none', 'replace', 'remove', 'double'),
 });
-type DamageOf<T> = T extends fc.Arbitrary<infer D> ? D : never;
+type ArbitraryValue<T> = T extends fc.Arbitrary<infer D> ? D : never;
 
-function spoiltFiles({ file, other, how, again, move }: DamageOf<typeof damage>, reseal: boolean): File[] {
+function mutateFiles(
+  { file, other, how, again, move }: ArbitraryValue<typeof damage>,
+  reseal: boolean,
+): File[] {
   const now = files.map(({ name, bytes }) => ({ name, bytes }));
-  const spoil = (at: number, by: DamageOf<typeof steps>) => {
+  const spoil = (at: number, by: ArbitraryValue<typeof steps>) => {
     const { name, bytes } = now[at]!;
-    const changed = new Uint8Array(spoilt(bytes, files[other]!.bytes, by));
+    const changed = new Uint8Array(mutate(bytes, files[other]!.bytes, by));
     now[at] = { name, bytes: reseal ? resealSegment(changed, name) : changed };
   };
   spoil(file, how);
@@ -101,23 +104,23 @@ function spoiltFiles({ file, other, how, again, move }: DamageOf<typeof damage>,
   return now;
 }
 
-function shown(now: readonly File[]): string {
+function formatFiles(now: readonly File[]): string {
   return now
     .filter(({ name, bytes }) => {
       const before = files.find((one) => one.name === name);
       return before === undefined || Buffer.compare(before.bytes, bytes) !== 0;
     })
-    .map(({ name, bytes }) => `${name}: ${shownBytes(bytes)}`)
+    .map(({ name, bytes }) => `${name}: ${formatHex(bytes)}`)
     .join('\n');
 }
 
-async function openSpoilt(
+async function openMutated(
   name: string,
   now: readonly File[],
 ): Promise<ReturnType<typeof contents> | undefined> {
   const disk = await diskOf(now);
   const checked = disk.fork();
-  const input = () => shown(now);
+  const input = () => formatFiles(now);
   const opened = await guardedAsync(
     name,
     totalBytes,
@@ -156,11 +159,15 @@ async function openSpoilt(
 test('spoilt segments give a prefix of what was appended, or CORRUPT with the place', async () => {
   await fc.assert(
     fc.asyncProperty(damage, async (how) => {
-      const now = spoiltFiles(how, false);
-      const said = await openSpoilt('log', now);
+      const now = mutateFiles(how, false);
+      const said = await openMutated('log', now);
       if (said === undefined) return;
-      assert.is(said.first, whole.first, shown(now));
-      assert.equal(said.entries, whole.entries.slice(0, said.entries.length), `other entries: ${shown(now)}`);
+      assert.is(said.first, whole.first, formatFiles(now));
+      assert.equal(
+        said.entries,
+        whole.entries.slice(0, said.entries.length),
+        `other entries: ${formatFiles(now)}`,
+      );
     }),
     edgeParameters(RUNS),
   );
@@ -169,7 +176,7 @@ test('spoilt segments give a prefix of what was appended, or CORRUPT with the pl
 test('spoilt segments whose checksums are right are read without harm', async () => {
   await fc.assert(
     fc.asyncProperty(damage, async (how) => {
-      await openSpoilt('sealed log', spoiltFiles(how, true));
+      await openMutated('sealed log', mutateFiles(how, true));
     }),
     edgeParameters(RUNS),
   );
@@ -194,7 +201,7 @@ test('checksums of ranges are those of their bytes', async () => {
  * Builds a segment with one long record whose payload mimics record headers, as a client's value could. Every
  * 40 bytes, a fake header claims `length` bytes.
  */
-function disguised(name: string, valueBytes: number, length: number): Uint8Array<ArrayBuffer> {
+function segmentWithFakeHeaders(name: string, valueBytes: number, length: number): Uint8Array<ArrayBuffer> {
   const value = new Uint8Array(valueBytes);
   const view = new DataView(value.buffer);
   for (let at = 0; at + RECORD_HEADER_BYTES <= valueBytes; at += RECORD_HEADER_BYTES) {
@@ -212,7 +219,7 @@ function disguised(name: string, valueBytes: number, length: number): Uint8Array
 
 test('a torn record full of what looks like headers does not hold up the start', async () => {
   const name = `${'1'.padStart(16, '0')}-0000abcd.log`;
-  const whole = disguised(name, 4 * MIB, 2 * MIB);
+  const whole = segmentWithFakeHeaders(name, 4 * MIB, 2 * MIB);
   const sound = await openLog(await diskOf([{ name, bytes: whole }]), OPTIONS);
   assert.is(sound.lastIndex(), 1, 'the record itself is fine');
   await sound.close();
@@ -228,7 +235,7 @@ test('a torn record full of what looks like headers does not hold up the start',
 test('a long record behind damage still proves that acknowledged data is gone', async () => {
   const name = `${'1'.padStart(16, '0')}-0000abcd.log`;
   const seed = parseSegmentName(name)!.seed;
-  const head = disguised(name, 4096, 100_000);
+  const head = segmentWithFakeHeaders(name, 4096, 100_000);
   const bytes = new Uint8Array(head.length + recordBytes(100_001));
   bytes.set(head);
   writeRecordHeader(new DataView(bytes.buffer), head.length, 100_001, 1, 2, 1, head.length);
@@ -250,7 +257,7 @@ test('noise under the names of segments', async () => {
   await fc.assert(
     fc.asyncProperty(noise, fc.nat(files.length - 1), async (bytes, at) => {
       const now = files.map((file, i) => (i === at ? { name: file.name, bytes } : file));
-      const said = await openSpoilt('log of noise', now);
+      const said = await openMutated('log of noise', now);
       if (said !== undefined) assert.equal(said.entries, whole.entries.slice(0, said.entries.length));
     }),
     edgeParameters(Math.ceil(RUNS / 4)),

@@ -6,13 +6,13 @@
  * Invariants:
  * - The same bytes and steps produce the same result.
  * - The input is never modified.
- * - The output is at most `MAX_SPOILT_BYTES` long.
+ * - The output is at most `MAX_MUTATED_BYTES` long.
  * - A mutation has at least one step, although a step may happen to change nothing.
  */
 import * as fc from 'fast-check';
 
 /** Maximum size of a mutated input. */
-export const MAX_SPOILT_BYTES = 256 * 1024;
+export const MAX_MUTATED_BYTES = 256 * 1024;
 
 const KINDS = [
   'flipBit',
@@ -48,7 +48,7 @@ export interface Step {
 }
 
 /** Byte values likely to hit edge cases: range boundaries, high bits and small counts. */
-const TELLING_BYTES = [0, 1, 2, 3, 0x7f, 0x80, 0x81, 0xfe, 0xff];
+const BOUNDARY_BYTES = [0, 1, 2, 3, 0x7f, 0x80, 0x81, 0xfe, 0xff];
 const HUGE_U32 = [0xffff_ffff, 0x8000_0000, 0x7fff_ffff, 0x4000_0000, 0x1000_0000, 0x00ff_ffff, 0xffff_fffc];
 const HUGE_U64 = [
   0xffff_ffff_ffff_ffffn,
@@ -68,7 +68,7 @@ const HUGE_VARINTS = [
 ];
 const HUGE_DOUBLES = [Number.NaN, Number.POSITIVE_INFINITY, -1, -0, 0.5, 2 ** 53, 1e300, 2 ** 31, 2 ** 32];
 
-const place = fc.oneof(
+const position = fc.oneof(
   { weight: 3, arbitrary: fc.nat(24) },
   { weight: 3, arbitrary: fc.nat(400) },
   { weight: 2, arbitrary: fc.nat(1 << 20) },
@@ -78,8 +78,8 @@ const place = fc.oneof(
 
 export const step: fc.Arbitrary<Step> = fc.record({
   kind: fc.constantFrom(...KINDS),
-  at: place,
-  to: place,
+  at: position,
+  to: position,
   amount: fc.oneof(fc.nat(12), fc.nat(300)),
   fill: fc.nat(0xffff_ffff),
 });
@@ -99,9 +99,9 @@ export const noise: fc.Arbitrary<Uint8Array> = fc.oneof(
 );
 
 /** Returns a copy of `bytes` with the steps applied. `other` is a second valid input for splicing. */
-export function spoilt(bytes: Uint8Array, other: Uint8Array, how: readonly Step[]): Uint8Array {
+export function mutate(bytes: Uint8Array, other: Uint8Array, how: readonly Step[]): Uint8Array {
   let now = new Uint8Array(bytes);
-  for (const one of how) now = applied(now, other, one);
+  for (const one of how) now = applyStep(now, other, one);
   return now;
 }
 
@@ -111,9 +111,9 @@ function offsetOf(at: number, length: number): number {
   return at < 0 ? Math.max(0, length + at) : at % length;
 }
 
-function joined(...parts: Uint8Array[]): Uint8Array<ArrayBuffer> {
+function concatCapped(...parts: Uint8Array[]): Uint8Array<ArrayBuffer> {
   const size = parts.reduce((sum, part) => sum + part.length, 0);
-  const all = new Uint8Array(Math.min(size, MAX_SPOILT_BYTES));
+  const all = new Uint8Array(Math.min(size, MAX_MUTATED_BYTES));
   let at = 0;
   for (const part of parts) {
     const piece = part.subarray(0, all.length - at);
@@ -145,12 +145,12 @@ function littleEndian(write: (view: DataView) => void, size: number): Uint8Array
 }
 
 /** Overwrites `bytes` at offset `at`, dropping any excess past the end. */
-function overwritten(bytes: Uint8Array<ArrayBuffer>, at: number, by: Uint8Array): Uint8Array<ArrayBuffer> {
+function overwrite(bytes: Uint8Array<ArrayBuffer>, at: number, by: Uint8Array): Uint8Array<ArrayBuffer> {
   bytes.set(by.subarray(0, Math.max(0, bytes.length - at)), at);
   return bytes;
 }
 
-function applied(bytes: Uint8Array<ArrayBuffer>, other: Uint8Array, one: Step): Uint8Array<ArrayBuffer> {
+function applyStep(bytes: Uint8Array<ArrayBuffer>, other: Uint8Array, one: Step): Uint8Array<ArrayBuffer> {
   const { kind, amount, fill } = one;
   const at = offsetOf(one.at, bytes.length);
   const before = bytes.subarray(0, at);
@@ -161,22 +161,22 @@ function applied(bytes: Uint8Array<ArrayBuffer>, other: Uint8Array, one: Step): 
       if (bytes.length > 0) bytes[at]! ^= 1 << (fill & 7);
       return bytes;
     case 'setByte':
-      if (bytes.length > 0) bytes[at] = amount % 2 === 0 ? choice(TELLING_BYTES, fill) : fill & 255;
+      if (bytes.length > 0) bytes[at] = amount % 2 === 0 ? choice(BOUNDARY_BYTES, fill) : fill & 255;
       return bytes;
     case 'stepByte':
       // Makes a length field slightly too small or too large.
       if (bytes.length > 0) bytes[at] = bytes[at]! + choice([1, -1, 2, -2, 8, -8, 64], fill);
       return bytes;
     case 'truncate':
-      return joined(before);
+      return concatCapped(before);
     case 'extend':
-      return joined(bytes, amount % 3 === 0 ? new Uint8Array(amount) : bytesFrom(fill, amount));
+      return concatCapped(bytes, amount % 3 === 0 ? new Uint8Array(amount) : bytesFrom(fill, amount));
     case 'splice':
-      return joined(before, other.subarray(offsetOf(one.to, other.length)));
+      return concatCapped(before, other.subarray(offsetOf(one.to, other.length)));
     case 'duplicate':
-      return joined(bytes.subarray(0, at + length), range, bytes.subarray(at + length));
+      return concatCapped(bytes.subarray(0, at + length), range, bytes.subarray(at + length));
     case 'remove':
-      return joined(before, bytes.subarray(at + length));
+      return concatCapped(before, bytes.subarray(at + length));
     case 'swap': {
       const to = offsetOf(one.to, bytes.length);
       const size = Math.min(length, Math.abs(to - at), bytes.length - to);
@@ -186,22 +186,22 @@ function applied(bytes: Uint8Array<ArrayBuffer>, other: Uint8Array, one: Step): 
       return bytes;
     }
     case 'overlongVarint':
-      return joined(
+      return concatCapped(
         before,
         Uint8Array.of((bytes[at] ?? 0) | 0x80, ...(fill % 2 === 0 ? [0] : [0x80, 0])),
         bytes.subarray(at + 1),
       );
     case 'endlessVarint':
-      return joined(before, new Uint8Array(amount).fill(0x80), bytes.subarray(at));
+      return concatCapped(before, new Uint8Array(amount).fill(0x80), bytes.subarray(at));
     case 'hugeVarint':
-      return joined(
+      return concatCapped(
         before,
         Uint8Array.from(choice(HUGE_VARINTS, fill)),
         bytes.subarray(at + (amount % 2 === 0 ? 1 : 0)),
       );
     case 'hugeU32': {
       const value = choice(HUGE_U32, fill);
-      return overwritten(
+      return overwrite(
         bytes,
         at,
         littleEndian((view) => view.setUint32(0, value, true), 4),
@@ -209,7 +209,7 @@ function applied(bytes: Uint8Array<ArrayBuffer>, other: Uint8Array, one: Step): 
     }
     case 'hugeU64': {
       const value = choice(HUGE_U64, fill);
-      return overwritten(
+      return overwrite(
         bytes,
         at,
         littleEndian((view) => view.setBigUint64(0, value, true), 8),
@@ -217,7 +217,7 @@ function applied(bytes: Uint8Array<ArrayBuffer>, other: Uint8Array, one: Step): 
     }
     case 'hugeDouble': {
       const value = choice(HUGE_DOUBLES, fill);
-      return overwritten(
+      return overwrite(
         bytes,
         at,
         littleEndian((view) => view.setFloat64(0, value, true), 8),

@@ -39,15 +39,15 @@ import {
 } from '../../transports/peer_handshake.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
-import { framed, Lab, stillServes } from '../transports/tcp_lab.ts';
+import { assertStillServes, framed, Lab } from '../transports/tcp_lab.ts';
 import { until } from '../waiting.ts';
 import { safeInteger } from '../wire/command_arbitraries.ts';
-import { count, edgeParameters, edgeRuns, report } from './edge_guard.ts';
-import { noise, spoilt, steps } from './mutations.ts';
+import { countInput, edgeParameters, edgeRuns, report } from './edge_guard.ts';
+import { mutate, noise, steps } from './mutations.ts';
 import { commandBytes, kvError, raftBytes } from './valid_inputs.ts';
 
 const RUNS = edgeRuns(20);
-const STRANGERS = 8;
+const MAX_ROGUE_PEERS = 8;
 const HANDSHAKE_TIMEOUT_MS = 60;
 
 const hello = fc
@@ -66,7 +66,7 @@ const stream = fc
       ...frames.map(([kind, body]) => framed(Buffer.concat([Uint8Array.of(kind), body]))),
     ]),
   );
-const stranger = fc.record({
+const roguePeer = fc.record({
   valid: stream,
   other: fc.oneof(stream, noise),
   how: fc.oneof({ weight: 6, arbitrary: steps }, { weight: 1, arbitrary: fc.constant([]) }),
@@ -76,7 +76,7 @@ const stranger = fc.record({
 });
 
 /** Returns true if the stream starts with a hello that node 1 accepts. */
-function mayDeliver(bytes: Uint8Array): boolean {
+function hasValidHello(bytes: Uint8Array): boolean {
   if (bytes.length < 4) return false;
   const length = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
   if (length > MAX_HANDSHAKE_BYTES || length + 4 > bytes.length) return false;
@@ -94,14 +94,14 @@ test('strangers with spoilt streams lose their connection, and nobody else does'
   try {
     const node = await lab.node(1, { maxFrameBytes: 500, handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS });
     await fc.assert(
-      fc.asyncProperty(fc.array(stranger, { minLength: 1, maxLength: STRANGERS }), async (crowd) => {
+      fc.asyncProperty(fc.array(roguePeer, { minLength: 1, maxLength: MAX_ROGUE_PEERS }), async (crowd) => {
         const before = node.inbox.length;
         let mayHear = false;
         const strangers = crowd.map(({ valid, other, how, chunk, ends }) => {
-          const bytes = spoilt(valid, other, how);
-          const allowed = mayDeliver(bytes);
+          const bytes = mutate(valid, other, how);
+          const allowed = hasValidHello(bytes);
           mayHear ||= allowed;
-          const one = lab.stranger(node.address);
+          const one = lab.rawClient(node.address);
           for (let at = 0; at < bytes.length; at += chunk) one.socket.write(bytes.subarray(at, at + chunk));
           if (ends) one.socket.end();
           return { one, allowed };
@@ -113,7 +113,7 @@ test('strangers with spoilt streams lose their connection, and nobody else does'
           'the others are closed',
         );
         for (const { one, allowed } of strangers) {
-          count('peer stream', allowed);
+          countInput('peer stream', allowed);
           one.socket.destroy();
         }
         // Frames from an accepted peer may still arrive until its connection closes.
@@ -122,7 +122,7 @@ test('strangers with spoilt streams lose their connection, and nobody else does'
       }),
       edgeParameters(RUNS),
     );
-    await stillServes(lab, node);
+    await assertStillServes(lab, node);
     assert.is(lab.events.filter((event) => event.type === 'acceptFailed').length, 0);
   } finally {
     await lab.close();
@@ -135,7 +135,7 @@ test('nodes that are answered with nonsense try again, and reach others', async 
     const node = await lab.node(1, { handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS });
     await fc.assert(
       fc.asyncProperty(stream, fc.oneof(stream, noise), steps, async (valid, other, how) => {
-        const bytes = spoilt(valid, other, how);
+        const bytes = mutate(valid, other, how);
         let dialed = 0;
         const { address } = await lab.server((socket) => {
           dialed++;
@@ -144,12 +144,12 @@ test('nodes that are answered with nonsense try again, and reach others', async 
         node.transport.setPeer(5, address);
         await until(() => dialed > 0, 'it was dialed');
         node.transport.removePeer(5);
-        count('peer answer on a socket', false);
+        countInput('peer answer on a socket', false);
       }),
       edgeParameters(RUNS),
     );
     assert.is(node.inbox.length, 0, 'data from the accepting end is never delivered');
-    await stillServes(lab, node);
+    await assertStillServes(lab, node);
   } finally {
     await lab.close();
   }
@@ -189,7 +189,7 @@ const requestFrame = fc
     body: fc.oneof(commandBytes, json),
   })
   .map((request) => new Uint8Array(Buffer.concat(encodeRequest(request))));
-const answerFrame = fc
+const responseFrame = fc
   .tuple(fc.nat(20), fc.oneof(json, kvError))
   .map(([id, answer]) =>
     answer instanceof Uint8Array
@@ -220,7 +220,7 @@ function isForCodecs(payload: Uint8Array): boolean {
  * alarm and so blocks writes. That write may apply after the alarms were listed, in which case the next
  * attempt clears it.
  */
-async function putPastAlarms(service: Service, put: () => Promise<unknown>): Promise<void> {
+async function clearAlarmsAndPut(service: Service, put: () => Promise<unknown>): Promise<void> {
   for (let attempts = 1; ; attempts++) {
     for (const alarm of (await service.alarms()).alarms) await service.changeAlarm('clear', alarm);
     try {
@@ -253,8 +253,8 @@ test('spoilt frames of every kind to a real node', async () => {
       fc.asyncProperty(
         fc.array(
           fc.tuple(
-            fc.oneof(requestFrame, requestFrame, answerFrame, raftFrame),
-            fc.oneof(requestFrame, answerFrame, raftFrame, noise),
+            fc.oneof(requestFrame, requestFrame, responseFrame, raftFrame),
+            fc.oneof(requestFrame, responseFrame, raftFrame, noise),
             fc.oneof(steps, steps, fc.constant([])),
           ),
           {
@@ -264,12 +264,12 @@ test('spoilt frames of every kind to a real node', async () => {
         ),
         async (frames) => {
           for (const [valid, other, how] of frames) {
-            const payload = spoilt(valid, other, how);
+            const payload = mutate(valid, other, how);
             const isRequest = payload[0] !== FRAME_RAFT && payload[0] !== FRAME_RESPONSE;
-            if (!isForCodecs(payload) || (isRequest && obeys(payload))) continue;
-            if (transport.send(1, [payload])) count('peer frame', true);
+            if (!isForCodecs(payload) || (isRequest && mayBeRemoval(payload))) continue;
+            if (transport.send(1, [payload])) countInput('peer frame', true);
           }
-          await putPastAlarms(node.service, async () => store.put('still', 'here'));
+          await clearAlarmsAndPut(node.service, async () => store.put('still', 'here'));
           assert.is(Buffer.from((await store.get('still'))!).toString(), 'here');
           assert.not(lab.node(1).ended.is, String(lab.node(1).ended.reason));
         },
@@ -310,7 +310,7 @@ test('a status of another node that no client could be told is left out', async 
         async (changed) => {
           fields = changed;
           const statuses = await node.service.clusterStatus();
-          count('status of a peer', statuses.length === 2);
+          countInput('status of a peer', statuses.length === 2);
           if (changed.length === 0) assert.is(statuses.length, 2);
           const writer = new ByteWriter();
           writeStatuses(writer, statuses);
@@ -329,7 +329,7 @@ test('a status of another node that no client could be told is left out', async 
  * Returns true if the payload may be a REMOVED or MEMBER_REMOVE request, which legitimately stops the node or
  * changes the membership.
  */
-function obeys(payload: Uint8Array): boolean {
+function mayBeRemoval(payload: Uint8Array): boolean {
   return payload.subarray(1, 12).some((byte) => byte === 6 || byte === 8);
 }
 

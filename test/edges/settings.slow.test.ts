@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';
-import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_words.ts';
+import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_parser.ts';
 import { parseMember } from '../../src/cli/serve.ts';
 import { type Config, isAddress, parseConfig } from '../../src/config.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
@@ -21,8 +21,15 @@ import { readIdentity, writeIdentity } from '../../src/node/directory/identity.t
 import { crc32 } from '../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
-import { count, edgeParameters, edgeRuns, expected, guardedAsync, report } from './edge_guard.ts';
-import { noise, spoilt, steps } from './mutations.ts';
+import {
+  countInput,
+  edgeParameters,
+  edgeRuns,
+  guardedAsync,
+  report,
+  requireAllowedError,
+} from './edge_guard.ts';
+import { mutate, noise, steps } from './mutations.ts';
 
 const RUNS = edgeRuns(120);
 const MAX_MESSAGE = 20_000;
@@ -40,7 +47,7 @@ const NAMES = [
   '0',
 ];
 
-function refusedOr<T>(
+function tryParse<T>(
   name: string,
   codes: readonly ErrorCode[],
   input: () => string,
@@ -50,15 +57,15 @@ function refusedOr<T>(
   try {
     value = run();
   } catch (error) {
-    const refusal = expected(name, error, codes, input);
+    const refusal = requireAllowedError(name, error, codes, input);
     assert.ok(
       refusal.message.length <= (name === 'config' ? MAX_MESSAGE : MAX_WORDS_MESSAGE),
       `${name}: a message of ${refusal.message.length} characters`,
     );
-    count(name, false);
+    countInput(name, false);
     return undefined;
   }
-  count(name, true);
+  countInput(name, true);
   return value;
 }
 
@@ -119,24 +126,27 @@ const oddValue: fc.Arbitrary<unknown> = fc.oneof(
 );
 const anyName = fc.oneof(fc.constantFrom(...settingNames), fc.constantFrom(...NAMES), fc.string());
 /** Builds an object in which every pair is an own property, even `__proto__`. */
-function own(pairs: readonly (readonly [string, unknown])[]): object {
+function withOwnProperties(pairs: readonly (readonly [string, unknown])[]): object {
   const object = {};
   for (const [name, value] of pairs)
     Object.defineProperty(object, name, { value, enumerable: true, configurable: true, writable: true });
   return object;
 }
-const oddSection = fc.oneof(oddValue, fc.array(fc.tuple(anyName, oddValue), { maxLength: 4 }).map(own));
+const oddSection = fc.oneof(
+  oddValue,
+  fc.array(fc.tuple(anyName, oddValue), { maxLength: 4 }).map(withOwnProperties),
+);
 const oddConfig = fc.oneof(
   oddValue,
   fc
     .array(fc.tuple(fc.oneof(fc.constantFrom<string>(...sections), anyName), oddSection), { maxLength: 4 })
-    .map(own),
+    .map(withOwnProperties),
 );
 
 test('any settings: taken whole and frozen, or CONFIG_INVALID with the place', () => {
   fc.assert(
     fc.property(oddConfig, (input) => {
-      const config = refusedOr(
+      const config = tryParse(
         'config',
         ['CONFIG_INVALID'],
         () => describe(input),
@@ -160,7 +170,7 @@ test('any settings: taken whole and frozen, or CONFIG_INVALID with the place', (
 test('one wrong setting of each section is named', () => {
   fc.assert(
     fc.property(fc.constantFrom(...sections), anyName, oddValue, (section, name, value) => {
-      const input = own([[section, own([[name, value]])]]);
+      const input = withOwnProperties([[section, withOwnProperties([[name, value]])]]);
       try {
         parseConfig(input);
         return;
@@ -278,19 +288,19 @@ test('the words of the command line: understood, or INVALID_ARGUMENT', () => {
   fc.assert(
     fc.property(oddText, (text) => {
       const input = () => describe(text);
-      const words = refusedOr('words', codes, input, () => splitWords(text));
+      const words = tryParse('words', codes, input, () => splitWords(text));
       if (words !== undefined)
         assert.equal(splitWords(words.map((word) => `'${word.replace(/[\\']/g, '\\$&')}'`).join(' ')), words);
-      refusedOr('condition', codes, input, () => parseCondition(text));
-      refusedOr('operation', codes, input, () => parseOperation(text));
-      refusedOr('endpoints', codes, input, () => endpointsOf({ endpoints: text }));
-      const number = refusedOr('integer', codes, input, () => positiveInteger('--x', text));
+      tryParse('condition', codes, input, () => parseCondition(text));
+      tryParse('operation', codes, input, () => parseOperation(text));
+      tryParse('endpoints', codes, input, () => endpointsOf({ endpoints: text }));
+      const number = tryParse('integer', codes, input, () => positiveInteger('--x', text));
       if (number !== undefined) assert.ok(Number.isSafeInteger(number) && number >= 1);
-      const member = refusedOr('member', ['CONFIG_INVALID', 'INVALID_ARGUMENT'], input, () =>
+      const member = tryParse('member', ['CONFIG_INVALID', 'INVALID_ARGUMENT'], input, () =>
         parseMember(text),
       );
       if (member !== undefined) assert.ok(Number.isSafeInteger(member.id));
-      refusedOr('address', ['INVALID_ARGUMENT', 'CONFIG_INVALID'], input, () => parseAddress(text));
+      tryParse('address', ['INVALID_ARGUMENT', 'CONFIG_INVALID'], input, () => parseAddress(text));
       isAddress(text);
     }),
     edgeParameters(RUNS * 3),
@@ -337,7 +347,7 @@ test('node.json, spoilt: what was written, or CORRUPT', async () => {
   assert.ok(written !== undefined);
   await fc.assert(
     fc.asyncProperty(steps, noise, async (how, other) => {
-      const said = await readBack('node.json', spoilt(bytes, other, how));
+      const said = await readBack('node.json', mutate(bytes, other, how));
       if (said !== undefined) assert.equal(said, written);
       await readBack('node.json of noise', other);
     }),
@@ -357,7 +367,7 @@ test('node.json with a right checksum and any fields: taken or CORRUPT', async (
         fc.constantFrom<unknown>(Number.MAX_VALUE, '99999999999999999999', 'memory', 2 ** 53),
       ),
       async (path, value) => {
-        const changed = own(
+        const changed = withOwnProperties(
           Object.entries(document)
             .filter(([name]) => name !== path)
             .concat([[path, value]]),
@@ -367,7 +377,9 @@ test('node.json with a right checksum and any fields: taken or CORRUPT', async (
           .padStart(8, '0');
         await readBack(
           'sealed node.json',
-          Buffer.from(JSON.stringify(own([...Object.entries(changed), ['checksum', checksum]]))),
+          Buffer.from(
+            JSON.stringify(withOwnProperties([...Object.entries(changed), ['checksum', checksum]])),
+          ),
         );
       },
     ),

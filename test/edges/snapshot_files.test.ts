@@ -16,10 +16,10 @@ import {
 } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
 import { seeded } from '../seeded.ts';
-import { plainRecord, RecordModel, showAll } from '../storage/record_model.ts';
+import { formatRecords, plainRecord, RecordModel } from '../storage/record_model.ts';
 import { test } from '../suite.ts';
-import { edgeParameters, edgeRuns, guardedAsync, report, shownBytes } from './edge_guard.ts';
-import { noise, spoilt, steps } from './mutations.ts';
+import { edgeParameters, edgeRuns, formatHex, guardedAsync, report } from './edge_guard.ts';
+import { mutate, noise, steps } from './mutations.ts';
 import { resealSnapshot } from './resealed.ts';
 
 const RUNS = edgeRuns(300);
@@ -27,7 +27,7 @@ const PATH = '/data/one.kvsnap';
 const STATE = Uint8Array.from({ length: 60 }, (_, i) => i);
 
 /** Builds a snapshot of several small blocks with the real encoders. */
-function specimen(seed: number): { bytes: Uint8Array; records: StoredRecord[] } {
+function buildSampleSnapshot(seed: number): { bytes: Uint8Array; records: StoredRecord[] } {
   const random = seeded(seed);
   const model = new RecordModel();
   for (let i = 0; i < 30; i++) model.add(model.randomWrite(random, 60));
@@ -50,8 +50,8 @@ function specimen(seed: number): { bytes: Uint8Array; records: StoredRecord[] } 
   return { bytes: new Uint8Array(Buffer.concat(parts)), records };
 }
 
-const one = specimen(1);
-const other = specimen(2);
+const one = buildSampleSnapshot(1);
+const other = buildSampleSnapshot(2);
 
 async function diskWith(bytes: Uint8Array): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
@@ -72,9 +72,9 @@ async function readAll(disk: MemoryDisk): Promise<StoredRecord[]> {
 /** An unknown format version counts as a later release's, unless the checksum shows corruption. */
 const CODES = ['CORRUPT', 'UNSUPPORTED_VERSION'] as const;
 
-async function play(name: string, bytes: Uint8Array): Promise<StoredRecord[] | undefined> {
+async function readAndVerify(name: string, bytes: Uint8Array): Promise<StoredRecord[] | undefined> {
   const disk = await diskWith(bytes);
-  const input = () => shownBytes(bytes);
+  const input = () => formatHex(bytes);
   const read = await guardedAsync(name, bytes.length, 1024 * 1024, CODES, input, () => readAll(disk));
   const later = !read.ok && read.error.code === 'UNSUPPORTED_VERSION';
   const codes = later ? (['UNSUPPORTED_VERSION'] as const) : [];
@@ -91,14 +91,14 @@ async function play(name: string, bytes: Uint8Array): Promise<StoredRecord[] | u
 }
 
 test('the specimen is what the reader takes', async () => {
-  assert.equal(showAll((await play('whole', one.bytes)) ?? []), showAll(one.records));
+  assert.equal(formatRecords((await readAndVerify('whole', one.bytes)) ?? []), formatRecords(one.records));
 });
 
 test('a spoilt snapshot is refused, or holds what was written', async () => {
   await fc.assert(
     fc.asyncProperty(steps, async (how) => {
-      const bytes = spoilt(one.bytes, other.bytes, how);
-      const records = await play('snapshot', bytes);
+      const bytes = mutate(one.bytes, other.bytes, how);
+      const records = await readAndVerify('snapshot', bytes);
       if (records !== undefined)
         assert.ok([one, other].some((known) => Buffer.compare(known.bytes, bytes) === 0));
     }),
@@ -109,8 +109,8 @@ test('a spoilt snapshot is refused, or holds what was written', async () => {
 test('a spoilt snapshot whose checksums are right is refused or read without harm', async () => {
   await fc.assert(
     fc.asyncProperty(steps, async (how) => {
-      const bytes = resealSnapshot(new Uint8Array(spoilt(one.bytes, other.bytes, how)));
-      const records = await play('sealed snapshot', bytes);
+      const bytes = resealSnapshot(new Uint8Array(mutate(one.bytes, other.bytes, how)));
+      const records = await readAndVerify('sealed snapshot', bytes);
       if (records === undefined) return;
       for (const record of records) {
         for (const field of [
@@ -132,14 +132,14 @@ test('a spoilt snapshot whose checksums are right is refused or read without har
 test('noise and every cut', async () => {
   await fc.assert(
     fc.asyncProperty(noise, async (bytes) => {
-      assert.is(await play('snapshot of noise', bytes), undefined);
+      assert.is(await readAndVerify('snapshot of noise', bytes), undefined);
       const sealed = resealSnapshot(new Uint8Array(Buffer.concat([one.bytes.subarray(0, 32), bytes])));
-      await play('snapshot of noise', sealed);
+      await readAndVerify('snapshot of noise', sealed);
     }),
     edgeParameters(Math.ceil(RUNS / 4)),
   );
   for (let size = 0; size < one.bytes.length; size++)
-    assert.is(await play('cut snapshot', one.bytes.slice(0, size)), undefined);
+    assert.is(await readAndVerify('cut snapshot', one.bytes.slice(0, size)), undefined);
 });
 
 test('a packed number of endless zero groups is refused', () => {

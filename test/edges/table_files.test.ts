@@ -15,14 +15,14 @@ import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { decodeManifest } from '../../src/storage/tables/format/manifest.ts';
 import { verifyTable } from '../../src/storage/tables/verify_table.ts';
 import { Workload } from '../storage/trees/crash_workload.ts';
-import { type Specimen, specimenOf } from '../storage/trees/damage_harness.ts';
+import { buildTreeImage, type TreeImage } from '../storage/trees/damage_harness.ts';
 import { HarnessPorts } from '../storage/trees/harness_ports.ts';
 import { TABLES_TREE } from '../storage/trees/tables_subject.ts';
-import { allVersions, assertAllowed, LAST_REVISION, scanToEnd } from '../storage/trees/tree_checks.ts';
+import { allVersions, assertValidRecords, LAST_REVISION, scanToEnd } from '../storage/trees/tree_checks.ts';
 import { type OpenTree, TREE_PATH } from '../storage/trees/tree_subject.ts';
 import { test } from '../suite.ts';
-import { edgeParameters, edgeRuns, guarded, guardedAsync, report, shownBytes } from './edge_guard.ts';
-import { noise, type Step, spoilt, steps } from './mutations.ts';
+import { edgeParameters, edgeRuns, formatHex, guarded, guardedAsync, report } from './edge_guard.ts';
+import { mutate, noise, type Step, steps } from './mutations.ts';
 import { resealManifest, resealTable } from './resealed.ts';
 
 const RUNS = edgeRuns(40);
@@ -30,28 +30,28 @@ const FOOTER_BYTES = 64;
 /** Fixed memory allowance for a tree's caches, table memory and read windows. */
 const FIXED_BYTES = 24 * 1024 * 1024;
 /** Options that make every level due for compaction. */
-const EAGER = { l0Trigger: 1, levelBaseBytes: 1 };
+const EAGER_COMPACTION = { l0Trigger: 1, levelBaseBytes: 1 };
 const MANIFEST = `${TREE_PATH}/MANIFEST`;
 
-const specimens: Specimen[] = [];
+const specimens: TreeImage[] = [];
 for (const compression of ['none', 'lz4'])
   specimens.push(
-    await specimenOf(
+    await buildTreeImage(
       TABLES_TREE,
       { ...TABLES_TREE.smallOptions, tableSizeBytes: 3_000, compression },
       new Workload(compression === 'lz4' ? 5 : 4, 9, 40),
     ),
   );
 
-interface Spoiling {
-  readonly specimen: Specimen;
+interface MutatedFile {
+  readonly specimen: TreeImage;
   readonly file: string;
   readonly bytes: Uint8Array;
   /** Compacts everything as soon as the tree opens. */
   readonly eager: boolean;
 }
 
-async function diskWith({ specimen, file, bytes }: Spoiling): Promise<MemoryDisk> {
+async function diskWith({ specimen, file, bytes }: MutatedFile): Promise<MemoryDisk> {
   const disk = specimen.disk.fork();
   disk.cutShort(file, 0);
   const handle = await disk.open(file, 'open');
@@ -61,8 +61,8 @@ async function diskWith({ specimen, file, bytes }: Spoiling): Promise<MemoryDisk
   return disk;
 }
 
-const inputOf = ({ file, bytes }: Spoiling) => `${file}: ${shownBytes(bytes)}`;
-const sizeOf = ({ specimen, bytes }: Spoiling) =>
+const inputOf = ({ file, bytes }: MutatedFile) => `${file}: ${formatHex(bytes)}`;
+const sizeOf = ({ specimen, bytes }: MutatedFile) =>
   [...specimen.files.values()].reduce((sum, one) => sum + one.length, bytes.length);
 
 /** An unknown format version counts as a later release's, unless the checksum shows corruption. */
@@ -72,7 +72,7 @@ const CODES = ['CORRUPT', 'UNSUPPORTED_VERSION'] as const;
  * Runs a read under the guard. Returns its result, or undefined for an allowed error, which must name a file
  * and an offset.
  */
-async function read<T>(name: string, spoiling: Spoiling, run: () => Promise<T>): Promise<T | undefined> {
+async function read<T>(name: string, spoiling: MutatedFile, run: () => Promise<T>): Promise<T | undefined> {
   const input = () => inputOf(spoiling);
   const outcome = await guardedAsync(name, sizeOf(spoiling), FIXED_BYTES, CODES, input, run);
   if (outcome.ok) return outcome.value;
@@ -83,10 +83,10 @@ async function read<T>(name: string, spoiling: Spoiling, run: () => Promise<T>):
 }
 
 /** Opens the tree and runs every kind of read. If `told` is true, the results must match the written data. */
-async function play(name: string, spoiling: Spoiling, told: boolean): Promise<void> {
+async function exerciseTree(name: string, spoiling: MutatedFile, told: boolean): Promise<void> {
   const { specimen, file } = spoiling;
   const { model, compactRevision } = specimen;
-  const options = spoiling.eager ? { ...specimen.options, ...EAGER } : specimen.options;
+  const options = spoiling.eager ? { ...specimen.options, ...EAGER_COMPACTION } : specimen.options;
   const ports = new HarnessPorts();
   const disk = await diskWith(spoiling);
   const checked = disk.fork();
@@ -100,7 +100,8 @@ async function play(name: string, spoiling: Spoiling, told: boolean): Promise<vo
     const retained = model.retained(compactRevision);
     const { tree } = opened;
     const all = await read(name, spoiling, () => allVersions(tree));
-    if (all !== undefined) assertAllowed(all, model.records, retained, `versions of ${inputOf(spoiling)}`);
+    if (all !== undefined)
+      assertValidRecords(all, model.records, retained, `versions of ${inputOf(spoiling)}`);
   } catch (error) {
     const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
     throw new Error(`${name}: ${text}\n${inputOf(spoiling)}`);
@@ -115,9 +116,9 @@ async function play(name: string, spoiling: Spoiling, told: boolean): Promise<vo
 
 async function readAll(
   name: string,
-  spoiling: Spoiling,
+  spoiling: MutatedFile,
   { tree, settled }: OpenTree,
-  model: Specimen['model'] | undefined,
+  model: TreeImage['model'] | undefined,
 ): Promise<void> {
   for (const { key } of spoiling.specimen.model.records) {
     tree.mayContain(key);
@@ -142,26 +143,30 @@ async function readAll(
 }
 
 /** Mutates a file but keeps its length and the footer's position, so that the checksum can be recomputed. */
-function fitted(bytes: Uint8Array, other: Uint8Array, how: readonly Step[]): Uint8Array<ArrayBuffer> {
+function mutateKeepingLength(
+  bytes: Uint8Array,
+  other: Uint8Array,
+  how: readonly Step[],
+): Uint8Array<ArrayBuffer> {
   const now = new Uint8Array(bytes);
-  const changed = spoilt(bytes, other, how);
+  const changed = mutate(bytes, other, how);
   const isFooter = changed.length === bytes.length;
   now.set(changed.subarray(0, isFooter ? bytes.length : Math.max(0, bytes.length - FOOTER_BYTES)));
   if (!isFooter) now.set(bytes.subarray(bytes.length - FOOTER_BYTES), bytes.length - FOOTER_BYTES);
   return now;
 }
 
-const place = fc.record({
+const fileChoice = fc.record({
   which: fc.nat(specimens.length - 1),
   file: fc.nat(40),
   other: fc.nat(40),
   eager: fc.boolean(),
 });
 
-function placed(
+function resolveFileChoice(
   { which, file, other, eager }: { which: number; file: number; other: number; eager: boolean },
   suffix: string,
-): Spoiling & { other: Uint8Array } {
+): MutatedFile & { other: Uint8Array } {
   const specimen = specimens[which]!;
   const names = [...specimen.files.keys()].filter((name) => name.endsWith(suffix));
   const chosen = names[file % names.length]!;
@@ -177,9 +182,9 @@ function placed(
 for (const suffix of ['.kvt', 'MANIFEST']) {
   test(`spoilt ${suffix}: what is read was written`, async () => {
     await fc.assert(
-      fc.asyncProperty(place, steps, async (at, how) => {
-        const { bytes, other, ...rest } = placed(at, suffix);
-        await play(`tree, ${suffix}`, { ...rest, bytes: spoilt(bytes, other, how) }, true);
+      fc.asyncProperty(fileChoice, steps, async (at, how) => {
+        const { bytes, other, ...rest } = resolveFileChoice(at, suffix);
+        await exerciseTree(`tree, ${suffix}`, { ...rest, bytes: mutate(bytes, other, how) }, true);
       }),
       edgeParameters(RUNS),
     );
@@ -188,9 +193,13 @@ for (const suffix of ['.kvt', 'MANIFEST']) {
 
 test('a spoilt table whose checksums are right is opened, read, merged and checked without harm', async () => {
   await fc.assert(
-    fc.asyncProperty(place, steps, async (at, how) => {
-      const { bytes, other, ...rest } = placed(at, '.kvt');
-      await play('sealed table', { ...rest, bytes: resealTable(fitted(bytes, other, how)) }, false);
+    fc.asyncProperty(fileChoice, steps, async (at, how) => {
+      const { bytes, other, ...rest } = resolveFileChoice(at, '.kvt');
+      await exerciseTree(
+        'sealed table',
+        { ...rest, bytes: resealTable(mutateKeepingLength(bytes, other, how)) },
+        false,
+      );
     }),
     edgeParameters(RUNS),
   );
@@ -198,10 +207,10 @@ test('a spoilt table whose checksums are right is opened, read, merged and check
 
 test('a spoilt manifest whose checksum is right is read without harm', async () => {
   await fc.assert(
-    fc.asyncProperty(place, steps, async (at, how) => {
-      const { bytes, other, ...rest } = placed(at, 'MANIFEST');
-      const sealed = resealManifest(new Uint8Array(spoilt(bytes, other, how)));
-      await play('sealed manifest', { ...rest, bytes: sealed }, false);
+    fc.asyncProperty(fileChoice, steps, async (at, how) => {
+      const { bytes, other, ...rest } = resolveFileChoice(at, 'MANIFEST');
+      const sealed = resealManifest(new Uint8Array(mutate(bytes, other, how)));
+      await exerciseTree('sealed manifest', { ...rest, bytes: sealed }, false);
     }),
     edgeParameters(RUNS),
   );
@@ -215,7 +224,7 @@ test('the manifest alone: spoilt, sealed and not, cut at every length', () => {
   };
   fc.assert(
     fc.property(fc.nat(1), steps, fc.boolean(), noise, (which, how, seal, garbage) => {
-      const bytes = new Uint8Array(spoilt(manifests[which]!, manifests[1 - which]!, how));
+      const bytes = new Uint8Array(mutate(manifests[which]!, manifests[1 - which]!, how));
       decode(seal ? resealManifest(bytes) : bytes);
       decode(garbage);
     }),
@@ -226,7 +235,7 @@ test('the manifest alone: spoilt, sealed and not, cut at every length', () => {
 });
 
 test('a table cut at any length is told by the checker', async () => {
-  const { specimen, file, bytes } = placed({ which: 0, file: 0, other: 0, eager: false }, '.kvt');
+  const { specimen, file, bytes } = resolveFileChoice({ which: 0, file: 0, other: 0, eager: false }, '.kvt');
   for (let size = 0; size < bytes.length; size += 1 + Math.floor(bytes.length / (RUNS * 4))) {
     const cut = { specimen, file, eager: false, bytes: bytes.slice(0, size) };
     const disk = await diskWith(cut);

@@ -51,7 +51,7 @@ const number = safeInteger;
 export const clusterId = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n });
 
 /** Returns an arbitrary that yields each value encoded with `write`. */
-export function written<T>(
+export function encodedWith<T>(
   values: fc.Arbitrary<T>,
   write: (writer: ByteWriter, value: T) => void,
 ): fc.Arbitrary<Uint8Array> {
@@ -63,7 +63,7 @@ export function written<T>(
 }
 
 export const commandBytes = command.map(encodeCommand);
-export const resultBytes = written(result, (writer, one) => encodeResult(one, writer));
+export const resultBytes = encodedWith(result, (writer, one) => encodeResult(one, writer));
 
 export const entryBytes = fc
   .tuple(fc.array(commandBytes, { minLength: 1, maxLength: 5 }), number)
@@ -82,7 +82,7 @@ export const kvError = fc
     details,
   })
   .map(({ code, message, ...rest }) => new KvError(code, message, rest));
-export const errorBytes = written(kvError, encodeError);
+export const errorBytes = encodedWith(kvError, encodeError);
 
 const session = fc.record({
   acknowledgedBelow: fc.integer({ min: 1, max: 1e12 }),
@@ -210,12 +210,12 @@ export const members: fc.Arbitrary<MembersResponse> = fc.record({
 });
 
 /** One lease response of each kind, encoded back to back. */
-export interface LeaseAnswers {
+export interface LeaseResponses {
   readonly kept: LeaseKeepAliveResponse;
   readonly times: LeaseTimeToLiveResponse;
   readonly list: LeasesResponse;
 }
-export const leaseAnswers: fc.Arbitrary<LeaseAnswers> = fc.record({
+export const leaseResponses: fc.Arbitrary<LeaseResponses> = fc.record({
   kept: fc.record({ revision: number, ttlMs: number }),
   times: fc.record({
     revision: number,
@@ -227,13 +227,13 @@ export const leaseAnswers: fc.Arbitrary<LeaseAnswers> = fc.record({
   list: fc.record({ revision: number, leases: fc.array(leaseId, { maxLength: 4 }) }),
 });
 
-export function writeLeaseAnswers(writer: ByteWriter, { kept, times, list }: LeaseAnswers): void {
+export function writeLeaseResponses(writer: ByteWriter, { kept, times, list }: LeaseResponses): void {
   writeKeepAliveResponse(writer, kept);
   writeTimeToLive(writer, times);
   writeLeases(writer, list);
 }
 
-export function readLeaseAnswers(reader: ByteReader): LeaseAnswers {
+export function readLeaseResponses(reader: ByteReader): LeaseResponses {
   const answers = {
     kept: readKeepAliveResponse(reader),
     times: readTimeToLive(reader),

@@ -8,8 +8,8 @@ import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import {
-  endAll,
-  endWithTest,
+  killAll,
+  killOnExit,
   type LocalCluster,
   localBasePort,
   signal,
@@ -26,11 +26,11 @@ const basePort = await localBasePort(3);
 let cluster: LocalCluster;
 
 /** Waits until all three nodes respond, one is the leader and all have the same applied index. */
-async function settled(): Promise<NodeStatus[]> {
+async function waitForConvergence(): Promise<NodeStatus[]> {
   return eventually('three nodes that agree', async () => {
     const nodes = await statusOf(cluster.endpoints);
     const [first] = nodes;
-    for (const { pid } of nodes) endWithTest(pid);
+    for (const { pid } of nodes) killOnExit(pid);
     const agree = nodes.every(
       (node) => node.appliedIndex === first!.appliedIndex && node.revision === first!.revision,
     );
@@ -50,7 +50,7 @@ test('no acknowledged write is lost when the leader is killed three times, and t
   for (let round = 0; round < 3; round++) {
     const before = writer.acknowledged;
     await eventually('writes to go on', () => (writer.acknowledged > before + 200 ? true : undefined));
-    const nodes = await settledEnough();
+    const nodes = await waitForLeader();
     const leader = nodes.find(({ role }) => role === 'leader')!;
     assert.ok(leader.term > lastTerm, 'a killed leader is followed by one of a later term');
     lastTerm = leader.term;
@@ -63,14 +63,14 @@ test('no acknowledged write is lost when the leader is killed three times, and t
     await eventually('the killed node to be back', async () => {
       const back = (await statusOf(cluster.endpoints)).find(({ id }) => id === leader.id);
       if (back === undefined || back.pid === leader.pid) return undefined;
-      endWithTest(back.pid);
+      killOnExit(back.pid);
       return back;
     });
   }
   console.log(`pauses of the writer: ${pausesMs.join(', ')} ms; acknowledged: ${writer.acknowledged}`);
   await writer.stop();
   await writer.verify();
-  await settled();
+  await waitForConvergence();
   const [one, two, three] = await allContents();
   assert.ok(one!.length > 0);
   assert.equal(one, two);
@@ -83,7 +83,7 @@ test('no acknowledged write is lost when the leader is killed three times, and t
  * Waits until all three nodes respond and one is the leader. Applied indexes rarely match under load, so they
  * are ignored.
  */
-async function settledEnough(): Promise<NodeStatus[]> {
+async function waitForLeader(): Promise<NodeStatus[]> {
   return eventually('three nodes, one leading', async () => {
     const nodes = await statusOf(cluster.endpoints);
     return nodes.length === 3 && nodes.some(({ role }) => role === 'leader') ? nodes : undefined;
@@ -91,7 +91,7 @@ async function settledEnough(): Promise<NodeStatus[]> {
 }
 
 test('a cluster that was stopped comes back with the same data at the same revision', async () => {
-  const [{ revision }] = (await settled()) as [NodeStatus];
+  const [{ revision }] = (await waitForConvergence()) as [NodeStatus];
   const before = await allContents();
   const pids = (await statusOf(cluster.endpoints)).map(({ pid }) => pid);
   const ended = await cluster.command.stop('SIGTERM');
@@ -99,7 +99,7 @@ test('a cluster that was stopped comes back with the same data at the same revis
   assert.not.match(ended.stderr, /does not stop/);
   for (const pid of pids) assert.not.ok(alive(pid), 'the nodes end before kvorum local does');
   cluster = await startLocal(3, data, basePort);
-  assert.is((await settled())[0]!.revision, revision);
+  assert.is((await waitForConvergence())[0]!.revision, revision);
   assert.equal(await allContents(), before);
 });
 
@@ -120,7 +120,7 @@ test('a cluster that was killed whole, under load, comes back with every acknowl
   );
   await writer.stop();
   await writer.verify();
-  await settled();
+  await waitForConvergence();
   const [one, two, three] = await allContents();
   assert.equal(one, two);
   assert.equal(one, three);
@@ -137,6 +137,6 @@ function alive(pid: number): boolean {
   }
 }
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

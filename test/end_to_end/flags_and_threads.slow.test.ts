@@ -7,7 +7,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { endAll, temporaryDirectory } from './processes.ts';
+import { killAll, temporaryDirectory } from './processes.ts';
 
 const INDEX = new URL('../../src/index.js', import.meta.url).href;
 
@@ -22,13 +22,13 @@ await store.close();
 console.log('read', found, 'bytes');
 `;
 
-interface Start {
+interface LaunchCase {
   readonly what: string;
   readonly flags?: readonly string[];
   readonly nodeOptions?: string;
 }
 
-const STARTS: readonly Start[] = [
+const LAUNCH_CASES: readonly LaunchCase[] = [
   { what: 'from its standard input', flags: ['--input-type=module', '-'] },
   { what: 'with --eval', flags: ['--input-type=module', '--eval', PROGRAM] },
   {
@@ -38,7 +38,7 @@ const STARTS: readonly Start[] = [
   },
 ];
 
-for (const { what, flags = [], nodeOptions } of STARTS) {
+for (const { what, flags = [], nodeOptions } of LAUNCH_CASES) {
   test(`a program that runs ${what}, and changes its directory`, () => {
     const cwd = temporaryDirectory();
     mkdirSync(join(cwd, 'elsewhere'));
@@ -66,6 +66,6 @@ test('a module that the program preloads by a relative path is not looked for by
   assert.is(stdout, 'read 500 bytes\n');
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -8,11 +8,11 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { connect } from '../../src/index.ts';
-import { fillDisk, makeRoom } from '../chaos/small_disk.ts';
+import { fillDisk, freeDiskSpace } from '../chaos/small_disk.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
-import { endAll, kvorum, serve, statusOf, temporaryDirectory, whenTestEnds } from './processes.ts';
+import { killAll, kvorum, serve, statusOf, temporaryDirectory, whenTestEnds } from './processes.ts';
 
 const MIB = 1024 * 1024;
 const DISK_BYTES = 48 * MIB;
@@ -134,7 +134,7 @@ test('a node whose disk was filled while it was down starts, gives what it holds
       const { status, stdout } = await kvorum(['get', 'before', ...endpoints]);
       return status === 0 && stdout.includes('there was room') ? true : undefined;
     });
-    makeRoom(disk);
+    freeDiskSpace(disk);
     await eventually('writes to be taken', async () => {
       const { status } = await kvorum(['put', 'after', 'there is room', ...endpoints]);
       return status === 0 ? true : undefined;
@@ -145,6 +145,6 @@ test('a node whose disk was filled while it was down starts, gives what it holds
   }
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { endAll, serve, temporaryDirectory } from './processes.ts';
+import { killAll, serve, temporaryDirectory } from './processes.ts';
 
 const INDEX = fileURLToPath(new URL('../../src/index.js', import.meta.url));
 const LIMIT_MS = 20_000;
@@ -96,6 +96,6 @@ test('the client of a cluster does not keep its program alive, a pending call or
   await node.command.stop();
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -14,12 +14,12 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { endAll, keepDirectory, kvorum, temporaryDirectory } from './processes.ts';
+import { keepDirectory, killAll, kvorum, temporaryDirectory } from './processes.ts';
 
 const WRITER = fileURLToPath(new URL('./lane_writer.js', import.meta.url));
 const KILLS = Number(process.env['KVORUM_KILLS'] ?? (process.env['KVORUM_FULL'] === '1' ? 10 : 5));
-const SHORTEST_MS = 100;
-const LONGEST_MS = Number(process.env['KVORUM_KILL_MS'] ?? 2_600);
+const MIN_WRITE_MS = 100;
+const MAX_WRITE_MS = Number(process.env['KVORUM_KILL_MS'] ?? 2_600);
 const LANES = 6;
 const MIB = 1024 * 1024;
 /** Long enough that only a hang exceeds it, even on a busy machine. */
@@ -38,19 +38,19 @@ const CONFIG = {
   node: { historyRevisions: 200, requestTimeoutMs: LIMIT_MS },
 };
 
-interface Life {
+interface WriterRun {
   readonly acknowledged: readonly number[];
   /** On failure, the writer's error output and its progress. */
   readonly problem: string | undefined;
 }
 
 /** Starts the writer on the previous run's data, lets it write for `writingMs`, and kills it. */
-async function live(
+async function runAndKill(
   path: string,
   durability: string,
   before: readonly number[],
   writingMs: number,
-): Promise<Life> {
+): Promise<WriterRun> {
   const config = { ...CONFIG, storage: { ...CONFIG.storage, durability } };
   const child = spawn(process.execPath, [WRITER, path, JSON.stringify(config), JSON.stringify(before)], {
     stdio: ['ignore', 'pipe', 'pipe'],
@@ -105,12 +105,12 @@ for (const durability of ['os', 'fsync']) {
     const copy = join(directory, 'before');
     let acknowledged: readonly number[] = new Array<number>(LANES).fill(0);
     for (let kill = 0; kill < KILLS / 2; kill++) {
-      const writingMs = SHORTEST_MS + Math.random() * Math.max(0, LONGEST_MS - SHORTEST_MS);
+      const writingMs = MIN_WRITE_MS + Math.random() * Math.max(0, MAX_WRITE_MS - MIN_WRITE_MS);
       if (kill > 0) {
         rmSync(copy, { recursive: true, force: true });
         cpSync(path, copy, { recursive: true });
       }
-      const life = await live(path, durability, acknowledged, writingMs);
+      const life = await runAndKill(path, durability, acknowledged, writingMs);
       const what = `life ${kill}, to be killed after ${writingMs} ms of writing, from [${acknowledged}]`;
       if (life.problem !== undefined) fail(directory, `${what}: ${life.problem}`);
       acknowledged = life.acknowledged;
@@ -122,6 +122,6 @@ for (const durability of ['os', 'fsync']) {
   });
 }
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

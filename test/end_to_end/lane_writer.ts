@@ -20,7 +20,7 @@ import { sleep } from '../waiting.ts';
 
 const KEYS = 150;
 const LARGE_BYTES = 300_000;
-const FILLING = Buffer.alloc(LARGE_BYTES + KEYS, 'the quick brown fox jumps over the lazy dog; ');
+const FILLER = Buffer.alloc(LARGE_BYTES + KEYS, 'the quick brown fox jumps over the lazy dog; ');
 
 /** Which keys an operation puts and deletes. */
 interface Step {
@@ -31,7 +31,7 @@ interface Step {
 }
 
 /** Returns a mulberry32 generator seeded only by the lane and operation numbers. */
-function numbersOf(lane: number, operation: number): (below: number) => number {
+function seededRandom(lane: number, operation: number): (below: number) => number {
   let state = (Math.imul(lane + 1, 0x9e3779b1) ^ Math.imul(operation, 0x85ebca6b)) >>> 0;
   return (below) => {
     state = (state + 0x6d2b79f5) >>> 0;
@@ -42,7 +42,7 @@ function numbersOf(lane: number, operation: number): (below: number) => number {
 }
 
 function stepOf(lane: number, operation: number): Step {
-  const next = numbersOf(lane, operation);
+  const next = seededRandom(lane, operation);
   const kind = next(100);
   const size = (): number => (next(500) === 0 ? LARGE_BYTES : next(4) === 0 ? next(12_000) : next(300));
   if (kind < 70) return { puts: [{ key: next(KEYS), bytes: size() }], deletes: [], range: undefined };
@@ -66,7 +66,7 @@ const keyOf = (lane: number, key: number): string => `lane${lane}/${String(key).
 
 function bytesOf(operation: number, key: number, bytes: number): Buffer {
   const tag = Buffer.from(`${operation}|`);
-  return Buffer.concat([tag, FILLING.subarray(key, key + bytes)]);
+  return Buffer.concat([tag, FILLER.subarray(key, key + bytes)]);
 }
 
 /** A lane's contents: for each key, the operation that wrote it and the value size. */
@@ -104,18 +104,18 @@ async function perform(store: Store, lane: number, operation: number): Promise<v
  * Prints a line and resolves once it is written. fs.writeSync would fail with EAGAIN on a full pipe, because
  * Node makes the pipe non-blocking for worker thread output.
  */
-function say(line: string): Promise<void> {
+function printLine(line: string): Promise<void> {
   return new Promise((resolve, reject) => {
     process.stdout.write(`${line}\n`, (error) => (error ? reject(error) : resolve()));
   });
 }
 
-function bad(what: string): never {
+function fail(what: string): never {
   throw new Error(what);
 }
 
 async function end(error: unknown): Promise<never> {
-  await say(`bad ${error instanceof Error ? error.stack : String(error)}`);
+  await printLine(`bad ${error instanceof Error ? error.stack : String(error)}`);
   process.exit(1);
 }
 
@@ -129,9 +129,9 @@ async function contentsOf(store: Store, lanes: number, reverse: boolean): Promis
     const operation = Number(/^(\d+)\|/.exec(bytes.toString('latin1', 0, 20))?.[1]);
     const put = stepOf(lane, operation).puts.find((one) => one.key === Number(match?.[2]));
     const content = found[lane];
-    if (put === undefined || content === undefined) bad(`${Buffer.from(key)} has a value from ${operation}`);
+    if (put === undefined || content === undefined) fail(`${Buffer.from(key)} has a value from ${operation}`);
     if (!bytes.equals(bytesOf(operation, put.key, put.bytes)))
-      bad(`${Buffer.from(key)}: not what operation ${operation} wrote`);
+      fail(`${Buffer.from(key)}: not what operation ${operation} wrote`);
     content.set(put.key, operation);
   }
   return found;
@@ -163,7 +163,7 @@ async function check(store: Store, acknowledged: readonly number[]): Promise<num
     const before = difference(found[lane]!, content);
     advance(content, lane, number + 1);
     if (agrees(found[lane]!, content)) return number + 1;
-    return bad(
+    return fail(
       `lane ${lane} after ${number}: ${before}; as of ${number + 1}: ${difference(found[lane]!, content)}`,
     );
   });
@@ -172,7 +172,7 @@ async function check(store: Store, acknowledged: readonly number[]): Promise<num
 async function write(store: Store, lane: number, from: number): Promise<never> {
   for (let operation = from + 1; ; operation++) {
     await perform(store, lane, operation);
-    await say(`ok ${lane} ${operation}`);
+    await printLine(`ok ${lane} ${operation}`);
   }
 }
 
@@ -189,8 +189,8 @@ async function run(): Promise<void> {
   const acknowledged: number[] = JSON.parse(counts);
   const store = await open({ path, config: JSON.parse(config) });
   const start = await check(store, acknowledged);
-  for (const [lane, number] of start.entries()) await say(`at ${lane} ${number}`);
-  await say('open');
+  for (const [lane, number] of start.entries()) await printLine(`at ${lane} ${number}`);
+  await printLine('open');
   await Promise.all([...start.map((number, lane) => write(store, lane, number)), read(store, start.length)]);
 }
 

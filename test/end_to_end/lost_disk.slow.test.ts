@@ -8,7 +8,7 @@ import { connect } from '../../src/index.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
-import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from './processes.ts';
+import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from './processes.ts';
 
 const data = temporaryDirectory();
 const ports = await freePorts(6);
@@ -62,6 +62,6 @@ test('a founder with an empty disk ends, every time, and joins as a new member',
   await Promise.all([store.close(), fresh.close()]);
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

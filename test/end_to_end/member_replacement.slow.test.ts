@@ -9,7 +9,7 @@ import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
-import { endAll, kvorum, type ServedNode, serve, statusOf, temporaryDirectory } from './processes.ts';
+import { killAll, kvorum, type ServedNode, serve, statusOf, temporaryDirectory } from './processes.ts';
 
 const directory = temporaryDirectory();
 
@@ -72,6 +72,6 @@ test('a killed member is replaced by the spare, and is told so when it comes bac
   assert.match(told.stderr, /was removed from its cluster and has stopped \[REMOVED\]\. .*empty directory/);
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -10,9 +10,9 @@ import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import {
-  type Ended,
-  endAll,
+  killAll,
   kvorum,
+  type ProcessResult,
   type ServedNode,
   serve,
   statusOf,
@@ -49,15 +49,15 @@ async function start(n: number, args: string[] = [], name = `node-${n + 1}`): Pr
   return node;
 }
 
-async function succeeds(args: string[], endpoint: string): Promise<Ended> {
+async function succeeds(args: string[], endpoint: string): Promise<ProcessResult> {
   const ended = await kvorum([...args, '--endpoints', endpoint, '--timeout', '20000']);
-  if (ended.status !== 0) await tellState();
+  if (ended.status !== 0) await printClusterState();
   assert.is(ended.status, 0, `kvorum ${args.join(' ')}: ${ended.stderr}`);
   return ended;
 }
 
 /** Prints each node's status and recent stderr, to help diagnose a failure. */
-async function tellState(): Promise<void> {
+async function printClusterState(): Promise<void> {
   for (const n of [0, 1, 2]) {
     const status = await kvorum(['status', '--json', '--endpoints', endpointOf(n), '--timeout', '3000']);
     console.log(`${endpointOf(n)}: ${status.stdout}${status.stderr}`);
@@ -68,7 +68,7 @@ async function tellState(): Promise<void> {
   }
 }
 
-function nodeIs(endpoint: string, id: number, test: (node: NodeStatus) => boolean): Promise<NodeStatus> {
+function waitForNode(endpoint: string, id: number, test: (node: NodeStatus) => boolean): Promise<NodeStatus> {
   return eventually(`node ${id} as wanted`, async () => {
     const nodes = await statusOf([endpoint]);
     return nodes.find((node) => node.id === id && test(node));
@@ -79,7 +79,7 @@ function isVoter(node: NodeStatus): boolean {
   return node.role === 'follower' || node.role === 'leader';
 }
 
-async function sameContents(endpoints: string[]): Promise<void> {
+async function assertSameContents(endpoints: string[]): Promise<void> {
   await eventually('the nodes to hold the same', async () => {
     const [first, ...others] = (await Promise.all(endpoints.map((endpoint) => contents(endpoint)))).map(
       (lines) => lines.join('\n'),
@@ -97,9 +97,9 @@ test('one node becomes three and one again under load, and no acknowledged write
   };
   await goesOn();
   const second = await start(1, ['--join', endpointOf(0)]);
-  await nodeIs(endpointOf(0), second.id, isVoter);
+  await waitForNode(endpointOf(0), second.id, isVoter);
   const third = await start(2, ['--join', endpointOf(1)]);
-  await nodeIs(endpointOf(0), third.id, isVoter);
+  await waitForNode(endpointOf(0), third.id, isVoter);
   await goesOn();
   const members = JSON.parse((await succeeds(['member', 'list', '--json'], endpointOf(2))).stdout).members;
   assert.equal(
@@ -109,7 +109,7 @@ test('one node becomes three and one again under load, and no acknowledged write
 
   // Transfer leadership to the third node, to test removing a leader.
   await succeeds(['move-leader', String(third.id)], endpointOf(0));
-  await nodeIs(endpointOf(0), third.id, ({ role }) => role === 'leader');
+  await waitForNode(endpointOf(0), third.id, ({ role }) => role === 'leader');
   await goesOn();
   await succeeds(['member', 'remove', String(third.id)], endpointOf(0));
   const removed = await third.command.ended;
@@ -141,9 +141,9 @@ test('one node becomes three and one again under load, and no acknowledged write
 test('a node whose place in the log is gone, and a new one, catch up by snapshot', async () => {
   const first = await start(0);
   const second = await start(1, ['--join', endpointOf(0)], 'node-2-new');
-  await nodeIs(endpointOf(0), second.id, isVoter);
+  await waitForNode(endpointOf(0), second.id, isVoter);
   const third = await start(2, ['--join', endpointOf(0)], 'node-3-new');
-  const { appliedIndex } = await nodeIs(endpointOf(0), third.id, isVoter);
+  const { appliedIndex } = await waitForNode(endpointOf(0), third.id, isVoter);
   await third.command.stop('SIGKILL');
 
   const store = await connect({ endpoints: [endpointOf(0)], timeoutMs: 20_000 });
@@ -164,12 +164,12 @@ test('a node whose place in the log is gone, and a new one, catch up by snapshot
 
   const back = await start(2, [], 'node-3-new');
   assert.is(back.id, third.id);
-  const caughtUp = await nodeIs(endpointOf(0), third.id, (node) => node.revision >= revision);
+  const caughtUp = await waitForNode(endpointOf(0), third.id, (node) => node.revision >= revision);
   assert.ok(caughtUp.appliedIndex > appliedIndex);
   await eventually('its log to tell of the snapshot', () =>
     /snapshot/i.test(back.command.stderr) ? true : undefined,
   );
-  await sameContents([endpointOf(0), endpointOf(1), endpointOf(2)]);
+  await assertSameContents([endpointOf(0), endpointOf(1), endpointOf(2)]);
 
   // Check that the third node counts toward the quorum: with the second node down, writes depend on it.
   await second.command.stop('SIGKILL');
@@ -181,6 +181,6 @@ test('a node whose place in the log is gone, and a new one, catch up by snapshot
   }
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

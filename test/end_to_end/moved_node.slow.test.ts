@@ -11,7 +11,7 @@ import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import {
   Command,
-  endAll,
+  killAll,
   kvorum,
   localBasePort,
   type ServedNode,
@@ -29,7 +29,7 @@ async function start(data: string, args: string[] = []): Promise<ServedNode & { 
   return { ...node, peers: `127.0.0.1:${peerPort}` };
 }
 
-interface Listed {
+interface ListedMember {
   readonly id: number;
   readonly peerAddress: string;
   readonly clientAddress: string;
@@ -38,12 +38,12 @@ interface Listed {
 async function membersAt(endpoint: string): Promise<string[]> {
   const { stdout, stderr } = await kvorum(['member', 'list', '--json', '--endpoints', endpoint]);
   assert.is(stderr, '');
-  const { members }: { members: Listed[] } = JSON.parse(stdout);
+  const { members }: { members: ListedMember[] } = JSON.parse(stdout);
   return members.map(({ id, peerAddress, clientAddress }) => `${id} ${peerAddress} ${clientAddress}`);
 }
 
 /** Checks that a second node joins, receives the data, becomes a voter and accepts writes. */
-async function grows(one: ServedNode & { peers: string }, directory: string): Promise<void> {
+async function assertSecondNodeJoins(one: ServedNode & { peers: string }, directory: string): Promise<void> {
   assert.equal(await membersAt(one.endpoint), [`1 ${one.peers} ${one.endpoint}`]);
   const two = await start(`${directory}/second`, ['--join', one.endpoint]);
   await eventually(
@@ -64,7 +64,7 @@ test('a node that was alone elsewhere takes others in at its new address', async
   await kvorum(['put', 'before', 'there', '--endpoints', first.endpoint]);
   await first.command.stop();
   cpSync(`${directory}/first`, `${directory}/moved`, { recursive: true });
-  await grows(await start(`${directory}/moved`), directory);
+  await assertSecondNodeJoins(await start(`${directory}/moved`), directory);
 });
 
 test('a store that was embedded in a program becomes a server, and then a cluster', async () => {
@@ -72,7 +72,7 @@ test('a store that was embedded in a program becomes a server, and then a cluste
   const store = await open({ path: `${directory}/embedded` });
   await store.put('before', 'there');
   await store.close();
-  await grows(await start(`${directory}/embedded`), directory);
+  await assertSecondNodeJoins(await start(`${directory}/embedded`), directory);
 });
 
 test('a whole cluster moves: its nodes find each other by the list of founders that they are started with', async () => {
@@ -112,6 +112,6 @@ test('a node does not join a cluster whose leader it cannot reach, and says wher
   stranger.close();
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

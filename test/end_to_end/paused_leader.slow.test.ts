@@ -9,8 +9,8 @@ import { connect, type Store } from '../../src/index.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import {
-  endAll,
-  endWithTest,
+  killAll,
+  killOnExit,
   localBasePort,
   signal,
   startLocal,
@@ -24,7 +24,7 @@ const PAUSE_MS = 5_000;
 test('a leader that slept 5 s gives no stale linearizable read and no acknowledged write is lost', async () => {
   const cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
   const leader = (await statusOf(cluster.endpoints)).find(({ role }) => role === 'leader')!;
-  endWithTest(leader.pid);
+  killOnExit(leader.pid);
   const writer = await RecordedWriter.start(cluster.endpoints);
   const mark = await connect({ endpoints: cluster.endpoints.filter((e) => e !== leader.endpoints[0]) });
   // This client connects only to the leader and has reads in flight during the pause.
@@ -88,6 +88,6 @@ async function read(store: Store): Promise<number | undefined> {
   }
 }
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

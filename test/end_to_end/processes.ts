@@ -30,20 +30,20 @@ export const PACKED_MAIN = fileURLToPath(new URL('../../esm/cli/main.js', import
 export const UNMEASURED_MAIN = process.env['KVORUM_TEST_PACKED'] === '1' ? PACKED_MAIN : MAIN;
 const WAIT_MS = 30_000;
 const STOP_WAIT_MS = 15_000;
-const LEFT_OPEN_MS = 3_000;
+const EXIT_GRACE_MS = 3_000;
 
 const running = new Set<ChildProcess>();
 /**
  * PIDs of processes that are not direct children, such as the nodes of `kvorum local`. They stop with their
  * parent and are also killed here as a fallback.
  */
-const strangers = new Set<number>();
+const trackedPids = new Set<number>();
 const directories = new Set<string>();
 const atExit: (() => void)[] = [];
 
 process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL');
-  for (const pid of strangers) signal(pid, 'SIGKILL');
+  for (const pid of trackedPids) signal(pid, 'SIGKILL');
   for (const end of atExit) end();
   for (const directory of directories) rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
 });
@@ -53,15 +53,15 @@ for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(name, ()
  * Kills the processes that a failed test left running. Use it in `test.after`. If an unclosed store still
  * keeps the test process alive, exits with status 1.
  */
-export async function endAll(): Promise<void> {
-  await endAllWithin(LEFT_OPEN_MS);
+export async function killAll(): Promise<void> {
+  await killAllWithGrace(EXIT_GRACE_MS);
 }
 
-/** Like `endAll`, but lets a client library's timers outlive the test by `leftOpenMs`. */
-export async function endAllWithin(leftOpenMs: number): Promise<void> {
+/** Like `killAll`, but lets a client library's timers outlive the test by `leftOpenMs`. */
+export async function killAllWithGrace(leftOpenMs: number): Promise<void> {
   const ended = [...running].map((child) => new Promise((resolve) => child.on('exit', resolve)));
   for (const child of running) child.kill('SIGKILL');
-  for (const pid of strangers) signal(pid, 'SIGKILL');
+  for (const pid of trackedPids) signal(pid, 'SIGKILL');
   await Promise.all(ended);
   setTimeout(() => {
     const open = process.getActiveResourcesInfo().join(', ');
@@ -96,11 +96,11 @@ export function signal(pid: number, name: NodeJS.Signals): void {
 }
 
 /** Registers a process, such as a node of `kvorum local`, to be killed when the test ends. */
-export function endWithTest(pid: number): void {
-  strangers.add(pid);
+export function killOnExit(pid: number): void {
+  trackedPids.add(pid);
 }
 
-export interface Ended {
+export interface ProcessResult {
   readonly status: number | null;
   readonly stdout: string;
   readonly stderr: string;
@@ -125,14 +125,14 @@ export interface CommandOptions {
 const MEASURED_RUNS = 6;
 /** The same limit for commands that start nodes. In-process tests cover most node code. */
 const MEASURED_NODES = 2;
-const NODES: readonly string[] = ['serve', 'local'];
-const runsOf = new Map<string, number>();
+const NODE_COMMANDS: readonly string[] = ['serve', 'local'];
+const runCounts = new Map<string, number>();
 
 function isCoveredEnough(args: readonly string[]): boolean {
   const name = args.find((arg) => !arg.startsWith('-')) ?? '';
-  const runs = (runsOf.get(name) ?? 0) + 1;
-  runsOf.set(name, runs);
-  return runs > (NODES.includes(name) ? MEASURED_NODES : MEASURED_RUNS);
+  const runs = (runCounts.get(name) ?? 0) + 1;
+  runCounts.set(name, runs);
+  return runs > (NODE_COMMANDS.includes(name) ? MEASURED_NODES : MEASURED_RUNS);
 }
 
 /** A running `kvorum` command. */
@@ -140,7 +140,7 @@ export class Command {
   readonly child: ChildProcess;
   readonly #stdout: Buffer[] = [];
   readonly #stderr: Buffer[] = [];
-  readonly ended: Promise<Ended>;
+  readonly ended: Promise<ProcessResult>;
 
   constructor(args: readonly string[], options: CommandOptions = {}) {
     // The environment below disables the etcd listener, because only one node per machine can use etcd's
@@ -199,7 +199,7 @@ export class Command {
   }
 
   /** Stops the process gracefully, and sends SIGKILL if it does not exit in time. */
-  async stop(name: NodeJS.Signals = 'SIGTERM'): Promise<Ended> {
+  async stop(name: NodeJS.Signals = 'SIGTERM'): Promise<ProcessResult> {
     this.child.kill(name);
     const timer = setTimeout(() => this.child.kill('SIGKILL'), STOP_WAIT_MS);
     try {
@@ -214,7 +214,7 @@ export class Command {
 export async function kvorum(
   args: readonly string[],
   options: CommandOptions & { limitMs?: number } = {},
-): Promise<Ended> {
+): Promise<ProcessResult> {
   const command = new Command(args, options);
   const timer = setTimeout(() => command.child.kill('SIGKILL'), options.limitMs ?? WAIT_MS);
   try {
@@ -286,7 +286,7 @@ export async function startLocal(
   const command = new Command(args);
   const endpoints = Array.from({ length: nodes }, (_, i) => `127.0.0.1:${basePort + i * 10}`);
   await command.line(/^Node \d+ leads/);
-  for (const { pid } of await statusOf(endpoints)) endWithTest(pid);
+  for (const { pid } of await statusOf(endpoints)) killOnExit(pid);
   return { command, endpoints, data };
 }
 

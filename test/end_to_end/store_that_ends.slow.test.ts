@@ -9,9 +9,9 @@ import * as assert from 'uvu/assert';
 import { type EmbeddedStore, KvError, open } from '../../src/index.ts';
 import { failureIfAny } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { endAll, temporaryDirectory } from './processes.ts';
+import { killAll, temporaryDirectory } from './processes.ts';
 
-const SMALL = {
+const SMALL_STORAGE = {
   durability: 'os',
   memtableSizeBytes: 1 << 20,
   segmentSizeBytes: 1 << 16,
@@ -26,7 +26,7 @@ async function writeUntilFailure(store: EmbeddedStore): Promise<KvError | undefi
   return undefined;
 }
 
-function assertSaysWhy(error: KvError | undefined, path: string): void {
+function assertReportsCause(error: KvError | undefined, path: string): void {
   assert.is(error?.code, 'STORAGE_FAILED');
   assert.is(error?.retryable, false);
   assert.match(error?.message ?? '', 'moved or removed while it was open');
@@ -45,19 +45,19 @@ for (const what of ['removed', 'renamed']) {
       warn: nothing,
       error: (message: string) => told.push(message),
     };
-    const store = await open({ path, config: { storage: SMALL }, logger });
+    const store = await open({ path, config: { storage: SMALL_STORAGE }, logger });
     if (what === 'removed') rmSync(path, { recursive: true });
     else renameSync(path, `${path}-elsewhere`);
-    assertSaysWhy(await writeUntilFailure(store), path);
-    assertSaysWhy(await failureIfAny(store.put('later', '1')), path);
-    assertSaysWhy(await failureIfAny(store.get('k0')), path);
-    assertSaysWhy(await failureIfAny(store.scan()[Symbol.asyncIterator]().next()), path);
+    assertReportsCause(await writeUntilFailure(store), path);
+    assertReportsCause(await failureIfAny(store.put('later', '1')), path);
+    assertReportsCause(await failureIfAny(store.get('k0')), path);
+    assertReportsCause(await failureIfAny(store.scan()[Symbol.asyncIterator]().next()), path);
     assert.equal(told, ['the node has failed and takes no more calls']);
     await store.close();
   });
 }
 
-const SHORT_OF_DESCRIPTORS = `
+const FD_EXHAUSTION_PROGRAM = `
 import * as fs from 'node:fs';
 const { open } = await import(${JSON.stringify(new URL('../../src/index.js', import.meta.url).href)});
 const store = await open({ path: 'data', config: { storage: { durability: 'os', memtableSizeBytes: 1 << 20 } } });
@@ -77,13 +77,13 @@ test('a process without file descriptors for a while keeps its store', () => {
   const words = ['-c', 'ulimit -n 400 && exec "$@"', 'sh', process.execPath, '--input-type=module', '-'];
   const { stdout, stderr } = spawnSync('sh', words, {
     cwd: temporaryDirectory(),
-    input: SHORT_OF_DESCRIPTORS,
+    input: FD_EXHAUSTION_PROGRAM,
     encoding: 'utf8',
   });
   assert.is(stdout, 'EMFILE\nall written\n', stderr);
   assert.match(stderr, 'short of file descriptors');
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { endAll, kvorum, serve, statusOf, temporaryDirectory } from './processes.ts';
+import { killAll, kvorum, serve, statusOf, temporaryDirectory } from './processes.ts';
 import { RecordedWriter } from './recorded_writer.ts';
 
 const CLOSED_WITHIN_MS = 15_000;
@@ -16,7 +16,7 @@ const CLOSED_WITHIN_MS = 15_000;
  * Sends bytes and waits until the server closes the connection. With `half`, the client half-closes it, as if
  * it had died mid-frame.
  */
-function closedAfter(port: number, bytes: Uint8Array, half = false): Promise<number> {
+function sendAndAwaitClose(port: number, bytes: Uint8Array, half = false): Promise<number> {
   return new Promise((resolve, reject) => {
     const socket = dial(port, '127.0.0.1');
     const startedMs = performance.now();
@@ -46,10 +46,10 @@ function u32(value: number): Buffer {
 }
 
 const HTTP = Buffer.from('GET / HTTP/1.1\r\nHost: a\r\n\r\n'.repeat(40));
-const OVER_LONG = Buffer.concat([u32(0xffff_fff0), Buffer.alloc(64)]);
+const OVERSIZED_FRAME = Buffer.concat([u32(0xffff_fff0), Buffer.alloc(64)]);
 const ZEROS = Buffer.alloc(4_096);
 const ONES = Buffer.alloc(4_096, 0xff);
-const CUT = Buffer.concat([u32(100), Buffer.alloc(10, 1)]);
+const TRUNCATED_FRAME = Buffer.concat([u32(100), Buffer.alloc(10, 1)]);
 
 /** Returns deterministic pseudo-random bytes. */
 function noise(seed: number, sizeBytes: number): Buffer {
@@ -73,12 +73,13 @@ test('strangers on the client and the peer port are closed, and clients are serv
   const answer = await fetch(`http://127.0.0.1:${clientPort}/`, { headers: { connection: 'close' } });
   assert.is(answer.status, 404);
   await answer.arrayBuffer();
-  await closedAfter(peerPort, HTTP);
+  await sendAndAwaitClose(peerPort, HTTP);
   for (const port of [clientPort, peerPort]) {
-    for (const bytes of [OVER_LONG, ZEROS, ONES]) await closedAfter(port, bytes);
-    for (const bytes of [CUT, CUT.subarray(0, 3), new Uint8Array(0)]) await closedAfter(port, bytes, true);
+    for (const bytes of [OVERSIZED_FRAME, ZEROS, ONES]) await sendAndAwaitClose(port, bytes);
+    for (const bytes of [TRUNCATED_FRAME, TRUNCATED_FRAME.subarray(0, 3), new Uint8Array(0)])
+      await sendAndAwaitClose(port, bytes, true);
     const seeds = Array.from({ length: 60 }, (_, i) => i + 1);
-    await Promise.all(seeds.map((seed) => closedAfter(port, noise(seed, 2_000), true)));
+    await Promise.all(seeds.map((seed) => sendAndAwaitClose(port, noise(seed, 2_000), true)));
   }
   const [status] = await statusOf([node.endpoint]);
   assert.is(status!.health, 'ok');
@@ -102,7 +103,7 @@ test('bad frames after a good greeting end that connection alone', async () => {
   const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
   const bystander = await connect({ endpoints: [node.endpoint] });
   // HELLO: versions 1 to 1, frames up to 1 MiB, a name of one byte (docs/formats/tcp_protocol.md).
-  const greeting = await recordedGreeting(clientPort);
+  const greeting = await captureHello(clientPort);
   const frame = (opcode: number, payload: Uint8Array): Buffer => {
     const head = Buffer.alloc(9);
     head.writeUInt32LE(payload.length + 5, 0);
@@ -112,16 +113,16 @@ test('bad frames after a good greeting end that connection alone', async () => {
   };
   for (const opcode of [0x01, 0x10, 0x11, 0x12, 0x13, 0x15, 0x23, 0x77, 0x81]) {
     for (let seed = 1; seed <= 12; seed++)
-      await closedAfter(clientPort, frame(opcode, noise(seed * 2 + 1, seed * 9)), true);
+      await sendAndAwaitClose(clientPort, frame(opcode, noise(seed * 2 + 1, seed * 9)), true);
   }
-  await closedAfter(clientPort, Buffer.concat([greeting, OVER_LONG]));
+  await sendAndAwaitClose(clientPort, Buffer.concat([greeting, OVERSIZED_FRAME]));
   await bystander.put('still', 'here');
   await bystander.close();
   assert.is((await node.command.stop()).status, 0);
 });
 
 /** Captures the HELLO frame that a real client sends. */
-async function recordedGreeting(port: number): Promise<Buffer> {
+async function captureHello(port: number): Promise<Buffer> {
   const { createServer } = await import('node:net');
   return new Promise((resolve, reject) => {
     const server = createServer((socket) => {
@@ -144,6 +145,6 @@ async function recordedGreeting(port: number): Promise<Buffer> {
   });
 }
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -10,24 +10,24 @@ import { fileURLToPath } from 'node:url';
 import { noop } from 'cockatiel';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
-import { Etcdctl, interrupted, seen, Trio } from '../api/grpc/etcdctl.ts';
+import { Etcdctl, interrupt, ThreeNodeCluster, waitForOutput } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
-import { nodeEnd } from '../chaos/hello_names.ts';
+import { nodeEndpointName } from '../chaos/hello_names.ts';
 import { Links } from '../chaos/links.ts';
-import { endAllWithin, endWithTest } from '../end_to_end/processes.ts';
+import { killAllWithGrace, killOnExit } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually, sleep } from '../waiting.ts';
-import { binariesOfPostgres, Patroni } from './patroni.ts';
+import { Patroni, postgresBinDirectory } from './patroni.ts';
 
-const TOKEN_MS = 3_000;
+const TOKEN_TTL_MS = 3_000;
 const TTL_SECONDS = 20;
 const CALL_LIMIT_MS = 8_000;
 /** Duration of each of the two faults, and of the recovery period after each. */
-const TROUBLE_MS = 9_000;
+const FAULT_DURATION_MS = 9_000;
 const HOLD_LEASE = fileURLToPath(new URL('../../../test/foreign/hold_lease.py', import.meta.url));
 const USER = { name: 'app', password: 'secret' };
 
-interface Held {
+interface LeaseHolderReport {
   readonly alive: boolean;
   readonly locked: boolean;
   readonly written: number;
@@ -36,12 +36,16 @@ interface Held {
 }
 
 /** Starts a Python client that holds a lease for `seconds`. `ended` resolves with its report. */
-async function python(library: string, endpoint: string, seconds: number): Promise<{ ended: Promise<Held> }> {
+async function startPythonClient(
+  library: string,
+  endpoint: string,
+  seconds: number,
+): Promise<{ ended: Promise<LeaseHolderReport> }> {
   const [host, port] = endpoint.split(':') as [string, string];
   const args = [HOLD_LEASE, library, host, port, USER.name, USER.password, String(seconds)];
   // Use the system Python, because the libraries are Debian packages.
   const child = spawn('/usr/bin/python3', args, { stdio: ['ignore', 'pipe', 'pipe'] });
-  endWithTest(child.pid!);
+  killOnExit(child.pid!);
   let [out, errors] = ['', ''];
   child.stdout.on('data', (part: Buffer) => {
     out += part.toString();
@@ -49,7 +53,7 @@ async function python(library: string, endpoint: string, seconds: number): Promi
   child.stderr.on('data', (part: Buffer) => {
     errors += part.toString();
   });
-  const ended = new Promise<Held>((resolve, reject) => {
+  const ended = new Promise<LeaseHolderReport>((resolve, reject) => {
     child.on('close', (code) => {
       if (code === 0) resolve(JSON.parse(out.trim().split('\n').at(-1)!));
       else reject(new Error(`${library} ended with ${code}: ${errors}`));
@@ -144,7 +148,7 @@ test('all clients at once keep what they hold while the leader dies and a member
   ]);
   if (programs === undefined) return;
   const links = new Links();
-  const trio = await Trio.start({ links, config: { node: { tokenTtlMs: TOKEN_MS } } });
+  const trio = await ThreeNodeCluster.start({ links, config: { node: { tokenTtlMs: TOKEN_TTL_MS } } });
   await enableUsers(new Etcdctl(programs.etcdctl, trio.endpoints));
   const login = ['--user', `${USER.name}:${USER.password}`];
   const ctl = new Etcdctl(programs.etcdctl, trio.endpoints, login);
@@ -152,35 +156,35 @@ test('all clients at once keep what they hold while the leader dies and a member
     endpoints: trio.endpoints,
     user: USER.name,
     password: USER.password,
-    binaries: binariesOfPostgres(),
+    binaries: postgresBinDirectory(),
   });
   const primary = await databases.primary();
 
   const first = await trio.leader();
   const [cut, calm] = [1, 2, 3].filter((id) => id !== first) as [number, number];
   // Libraries that support only one endpoint connect to the member that no fault affects.
-  const seconds = (4 * TROUBLE_MS) / 1_000;
+  const seconds = (4 * FAULT_DURATION_MS) / 1_000;
   const holders = {
-    'python3-etcd3': await python('etcd3', trio.endpoint(calm), seconds),
-    'python3-etcd3gw': await python('etcd3gw', trio.endpoint(calm), seconds),
+    'python3-etcd3': await startPythonClient('etcd3', trio.endpoint(calm), seconds),
+    'python3-etcd3gw': await startPythonClient('etcd3gw', trio.endpoint(calm), seconds),
   };
   const npm = await npmClient(trio.endpoints);
-  const lock = ctl.running(['lock', '--ttl', String(TTL_SECONDS), '/locks/ctl']);
-  await seen('etcdctl to have its lock', lock, /locks\/ctl/);
-  const watch = ctl.running(['watch', '--prefix', '/app/npm/n/']);
+  const lock = ctl.runInBackground(['lock', '--ttl', String(TTL_SECONDS), '/locks/ctl']);
+  await waitForOutput('etcdctl to have its lock', lock, /locks\/ctl/);
+  const watch = ctl.runInBackground(['watch', '--prefix', '/app/npm/n/']);
 
   const primaries = new Set<string | undefined>();
   const looking = setInterval(() => void databases.primary().then((name) => primaries.add(name)), 1_000);
 
-  await trio.end(first, 'SIGKILL');
-  await sleep(TROUBLE_MS);
-  await trio.begin(first);
+  await trio.stopNode(first, 'SIGKILL');
+  await sleep(FAULT_DURATION_MS);
+  await trio.startNode(first);
   await trio.leader();
   for (const other of [first, calm]) {
-    links.set(nodeEnd(cut), nodeEnd(other), { kind: 'silent' });
-    links.set(nodeEnd(other), nodeEnd(cut), { kind: 'silent' });
+    links.set(nodeEndpointName(cut), nodeEndpointName(other), { kind: 'silent' });
+    links.set(nodeEndpointName(other), nodeEndpointName(cut), { kind: 'silent' });
   }
-  await sleep(TROUBLE_MS);
+  await sleep(FAULT_DURATION_MS);
   links.heal();
   await trio.leader();
   clearInterval(looking);
@@ -197,7 +201,7 @@ test('all clients at once keep what they hold while the leader dies and a member
   }
   // `etcdctl watch` requires a leader and exits if its member loses the leader. It does the same with etcd.
   assert.ok(watch.child.exitCode === null || watch.errors().includes('no leader'), watch.errors());
-  await Promise.all([interrupted(lock), interrupted(watch)]);
+  await Promise.all([interrupt(lock), interrupt(watch)]);
 
   // Check that Patroni can still fail over.
   databases.kill(primary!);
@@ -214,5 +218,5 @@ test('all clients at once keep what they hold while the leader dies and a member
   await links.close();
 });
 
-test.after(() => endAllWithin(15_000));
+test.after(() => killAllWithGrace(15_000));
 test.run();

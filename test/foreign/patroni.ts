@@ -7,7 +7,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { chownSync, closeSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { endWithTest, signal, temporaryDirectory, whenTestEnds } from '../end_to_end/processes.ts';
+import { killOnExit, signal, temporaryDirectory, whenTestEnds } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
 
@@ -40,7 +40,7 @@ export class Patroni {
   static async start(options: PatroniOptions): Promise<Patroni> {
     const directory = ownedDirectory();
     const ports = await freePorts(4);
-    const members = [0, 1].map((at) => begin(directory, `pg${at + 1}`, ports.slice(2 * at), options));
+    const members = [0, 1].map((at) => startMember(directory, `pg${at + 1}`, ports.slice(2 * at), options));
     const patroni = new Patroni(members);
     await patroni.#until('a primary and a replica', async () => {
       const states = await Promise.all(members.map(({ rest }) => stateOf(rest)));
@@ -106,7 +106,7 @@ function killPostgres(home: string): void {
   if (existsSync(file)) signal(Number(readFileSync(file, 'utf8').split('\n')[0]), 'SIGKILL');
 }
 
-function begin(
+function startMember(
   directory: string,
   name: string,
   ports: readonly number[],
@@ -125,7 +125,7 @@ function begin(
   const log = openSync(join(home, 'log'), 'w+');
   const child = spawn('patroni', [file], { cwd: home, env, stdio: ['ignore', log, log], ...owner });
   closeSync(log);
-  endWithTest(child.pid!);
+  killOnExit(child.pid!);
   whenTestEnds(() => killPostgres(home));
   return { name, home, rest, pid: child.pid! };
 }
@@ -171,7 +171,7 @@ async function stateOf(rest: number): Promise<{ readonly role?: string; readonly
 }
 
 /** Returns Debian's bin directory for the newest installed PostgreSQL. */
-export function binariesOfPostgres(): string {
+export function postgresBinDirectory(): string {
   const all = execFileSync('sh', ['-c', 'ls -d /usr/lib/postgresql/*/bin | sort -V'], { encoding: 'utf8' });
   return all.trim().split('\n').at(-1)!;
 }

@@ -8,25 +8,25 @@ import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { frame } from '../api/raw_client.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { askHttp } from './http_bytes.ts';
+import { sendRawHttp } from './http_bytes.ts';
 import { checkRows, type Row } from './rows.ts';
 import { Target } from './target.ts';
-import { ask, type TlsClient } from './whole_request.ts';
+import { sendHttp, type TlsClient } from './whole_request.ts';
 
 const DAY_MS = 86_400_000;
 const REFUSED = 'refused';
 /** Status of the plain HTTP response that explains why the connection is rejected. */
-const TOLD = '400';
+const BAD_REQUEST = '400';
 
-const ours = testCertificates();
-const others = testCertificates();
-const { ca, client, server, revoked } = ours;
-const expired = ours.issue('late', { nowMs: Date.now() - 30 * DAY_MS, days: 1 });
-const early = ours.issue('early', { nowMs: Date.now() + 30 * DAY_MS });
+const trustedCerts = testCertificates();
+const untrustedCerts = testCertificates();
+const { ca, client, server, revoked } = trustedCerts;
+const expired = trustedCerts.issue('late', { nowMs: Date.now() - 30 * DAY_MS, days: 1 });
+const notYetValid = trustedCerts.issue('early', { nowMs: Date.now() + 30 * DAY_MS });
 
-const shown = (one: CertificateFiles, more: TlsClient = {}): TlsClient => ({
+const tlsOptionsFor = (one: CertificateFiles, more: TlsClient = {}): TlsClient => ({
   ca: ca.certificatePem,
   cert: one.certificatePem,
   key: one.keyPem,
@@ -34,77 +34,77 @@ const shown = (one: CertificateFiles, more: TlsClient = {}): TlsClient => ({
 });
 
 const CLIENTS: readonly Row<TlsClient | undefined>[] = [
-  ['the right certificate', shown(client), '200'],
-  ['no certificate', { ca: ca.certificatePem }, TOLD],
-  ['the certificate of another authority', shown(others.client), TOLD],
-  ['another authority itself', shown(others.ca), TOLD],
-  ['a certificate that has expired', shown(expired), TOLD],
-  ['a certificate that is not valid yet', shown(early), TOLD],
-  ['a certificate that was revoked', shown(revoked), TOLD],
-  ['the certificate of a server', shown(server), TOLD],
-  ['TLS 1.2', shown(client, { minVersion: 'TLSv1.2', maxVersion: 'TLSv1.2' }), REFUSED],
-  ['no TLS', undefined, TOLD],
+  ['the right certificate', tlsOptionsFor(client), '200'],
+  ['no certificate', { ca: ca.certificatePem }, BAD_REQUEST],
+  ['the certificate of another authority', tlsOptionsFor(untrustedCerts.client), BAD_REQUEST],
+  ['another authority itself', tlsOptionsFor(untrustedCerts.ca), BAD_REQUEST],
+  ['a certificate that has expired', tlsOptionsFor(expired), BAD_REQUEST],
+  ['a certificate that is not valid yet', tlsOptionsFor(notYetValid), BAD_REQUEST],
+  ['a certificate that was revoked', tlsOptionsFor(revoked), BAD_REQUEST],
+  ['the certificate of a server', tlsOptionsFor(server), BAD_REQUEST],
+  ['TLS 1.2', tlsOptionsFor(client, { minVersion: 'TLSv1.2', maxVersion: 'TLSv1.2' }), REFUSED],
+  ['no TLS', undefined, BAD_REQUEST],
 ];
 
 /** Builds a TLS handshake record whose header declares `length` bytes. */
-const record = (length: number, ...rest: number[]): Buffer =>
+const handshakeRecord = (length: number, ...rest: number[]): Buffer =>
   Buffer.from([22, 3, 1, length >> 8, length & 255, ...rest]);
 const greeting = frame(OPCODE.HELLO, 0, (w) =>
   writeHello(w, { minVersion: 1, maxVersion: 1, maxFrameBytes: 1 << 20, name: 'x' }),
 );
 
-const BYTES: readonly Row<Uint8Array>[] = [
-  ['a request without TLS', Buffer.from('GET /v1/status HTTP/1.1\r\nHost: a\r\n\r\n'), TOLD],
+const MALFORMED_TLS: readonly Row<Uint8Array>[] = [
+  ['a request without TLS', Buffer.from('GET /v1/status HTTP/1.1\r\nHost: a\r\n\r\n'), BAD_REQUEST],
   ['the greeting of a client without TLS', greeting, 'closed'],
-  ['a handshake of zeros', record(200, ...Buffer.alloc(200)), 'closed'],
-  ['a handshake of noise', record(200, ...randomBytes(200)), 'closed'],
-  ['a record longer than one may be', record(0xffff, ...Buffer.alloc(1_000)), 'closed'],
+  ['a handshake of zeros', handshakeRecord(200, ...Buffer.alloc(200)), 'closed'],
+  ['a handshake of noise', handshakeRecord(200, ...randomBytes(200)), 'closed'],
+  ['a record longer than one may be', handshakeRecord(0xffff, ...Buffer.alloc(1_000)), 'closed'],
   ['data before the handshake', Buffer.from([23, 3, 3, 0, 5, 1, 2, 3, 4, 5]), 'closed'],
   ['an alert', Buffer.from([21, 3, 3, 0, 2, 2, 40]), 'closed'],
 ];
 
-const saved = (name: string, content: string | Uint8Array, mode = 0o600): string => {
-  const path = join(ours.directory, name);
+const writeTestFile = (name: string, content: string | Uint8Array, mode = 0o600): string => {
+  const path = join(trustedCerts.directory, name);
   writeFileSync(path, content);
   chmodSync(path, mode);
   return path;
 };
 const { certificate: certFile, key: keyFile } = server;
-const nothing = join(ours.directory, 'nothing.pem');
+const missingFile = join(trustedCerts.directory, 'nothing.pem');
 
 const FILES: readonly Row<() => TlsFiles>[] = [
   ['a certificate without its key', () => ({ certFile }), 'CONFIG_INVALID'],
   ['a key that does not fit', () => ({ certFile, keyFile: client.key }), 'CONFIG_INVALID'],
-  ['a key that is not there', () => ({ certFile, keyFile: nothing }), 'CONFIG_INVALID'],
+  ['a key that is not there', () => ({ certFile, keyFile: missingFile }), 'CONFIG_INVALID'],
   ['a key in place of the certificate', () => ({ certFile: keyFile, keyFile }), 'CONFIG_INVALID'],
   [
     'a certificate in place of the key',
-    () => ({ certFile, keyFile: saved('public.pem', server.certificatePem) }),
+    () => ({ certFile, keyFile: writeTestFile('public.pem', server.certificatePem) }),
     'CONFIG_INVALID',
   ],
   [
     'a key that everybody can read',
-    () => ({ certFile, keyFile: saved('open.pem', server.keyPem, 0o644) }),
+    () => ({ certFile, keyFile: writeTestFile('open.pem', server.keyPem, 0o644) }),
     'CONFIG_INVALID',
   ],
   [
     'a key that is cut off',
-    () => ({ certFile, keyFile: saved('half.pem', server.keyPem.slice(0, 100)) }),
+    () => ({ certFile, keyFile: writeTestFile('half.pem', server.keyPem.slice(0, 100)) }),
     'CONFIG_INVALID',
   ],
   [
     'a certificate that is cut off',
-    () => ({ certFile: saved('cut.pem', server.certificatePem.slice(0, 300)), keyFile }),
+    () => ({ certFile: writeTestFile('cut.pem', server.certificatePem.slice(0, 300)), keyFile }),
     'CONFIG_INVALID',
   ],
   [
     'a certificate with a byte changed',
-    () => ({ certFile: saved('flip.pem', server.certificatePem.replace('MII', 'MIJ')), keyFile }),
+    () => ({ certFile: writeTestFile('flip.pem', server.certificatePem.replace('MII', 'MIJ')), keyFile }),
     'CONFIG_INVALID',
   ],
   [
     'no authority in the file',
-    () => ({ certFile, keyFile, caFile: saved('empty.pem', '') }),
+    () => ({ certFile, keyFile, caFile: writeTestFile('empty.pem', '') }),
     'CONFIG_INVALID',
   ],
   [
@@ -120,14 +120,14 @@ test.before(async () => {
     KVORUM_TLS_CERT_FILE: certFile,
     KVORUM_TLS_KEY_FILE: keyFile,
     KVORUM_TLS_TRUSTED_CA_FILE: ca.certificate,
-    KVORUM_TLS_CRL_FILE: ours.revocationList,
+    KVORUM_TLS_CRL_FILE: trustedCerts.revocationList,
   };
-  target = await Target.start({ env, tls: shown(client) });
+  target = await Target.start({ env, tls: tlsOptionsFor(client) });
 });
 
 test('clients', () =>
   checkRows(CLIENTS, (tls) =>
-    ask(target.clients, '/v1/kv/a', { tls }).then(
+    sendHttp(target.clients, '/v1/kv/a', { tls }).then(
       ({ status }) => String(status),
       // With TLS 1.3 the rejection appears as an alert or as a dropped connection, whichever arrives first.
       () => REFUSED,
@@ -135,11 +135,11 @@ test('clients', () =>
   ));
 
 test('connections that do not speak TLS, or not rightly', () =>
-  checkRows(BYTES, (bytes) => askHttp(target.clients, bytes)));
+  checkRows(MALFORMED_TLS, (bytes) => sendRawHttp(target.clients, bytes)));
 
 test('TLS on a port that does not speak it', () =>
-  checkRows([['for other nodes', shown(client), REFUSED]], (tls) =>
-    ask(target.peers, '/', { tls }).then(
+  checkRows([['for other nodes', tlsOptionsFor(client), REFUSED]], (tls) =>
+    sendHttp(target.peers, '/', { tls }).then(
       () => 'served',
       () => REFUSED,
     ),
@@ -160,8 +160,8 @@ test('files of a node', () =>
 test('nobody else is harmed', () => target.checkUnharmed());
 
 test.after(async () => {
-  ours.remove();
-  others.remove();
-  await endAll();
+  trustedCerts.remove();
+  untrustedCerts.remove();
+  await killAll();
 });
 test.run();

@@ -18,38 +18,38 @@ import { encodeAsUser } from '../../src/wire/commands/as_user.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { type Frame, frame, RawClient, stored } from '../api/raw_client.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { type Frame, frame, RawClient, toStoredKey } from '../api/raw_client.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { NO_ID, put, range, remove, txn, write } from '../kv/commands.ts';
 import { test } from '../suite.ts';
-import { checkRows, type Row, withoutSecret } from './rows.ts';
+import { checkRows, flagLeakedSecret, type Row } from './rows.ts';
 import { SECRET, Target } from './target.ts';
 
 /** ID of the single request that each row sends. */
-const REQUEST = 7;
-const LAST_PING = 99;
+const REQUEST_ID = 7;
+const FINAL_PING_ID = 99;
 const IGNORED = 'ignored';
 /** Includes PING, which a node sends while it receives a large request. */
-const FROM_NODES_AT_ANY_TIME: ReadonlySet<number> = new Set([OPCODE.WELCOME, OPCODE.PONG, OPCODE.PING]);
+const IGNORED_OPCODES: ReadonlySet<number> = new Set([OPCODE.WELCOME, OPCODE.PONG, OPCODE.PING]);
 
 const hello = (more: object = {}): Uint8Array =>
   frame(OPCODE.HELLO, 0, (w) =>
     writeHello(w, { minVersion: 1, maxVersion: 1, maxFrameBytes: 1 << 20, name: 'x', ...more }),
   );
 const raw = (opcode: number, ...payload: number[]): Uint8Array =>
-  frame(opcode, REQUEST, (w) => void w.raw(Uint8Array.from(payload)));
-const length = (value: number, ...rest: number[]): Uint8Array => {
+  frame(opcode, REQUEST_ID, (w) => void w.raw(Uint8Array.from(payload)));
+const lengthPrefixed = (value: number, ...rest: number[]): Uint8Array => {
   const bytes = Buffer.alloc(4 + rest.length);
   bytes.writeUInt32LE(value);
   bytes.set(rest, 4);
   return bytes;
 };
 const request = (opcode: number, write: (w: ByteWriter) => void): Uint8Array =>
-  frame(opcode, REQUEST, (w) => write(w.varint(0)));
+  frame(opcode, REQUEST_ID, (w) => write(w.varint(0)));
 const command = (one: Command): Uint8Array => request(OPCODE.WRITE, (w) => void w.raw(encodeCommand(one)));
 const bytesOfCommand = (...bytes: number[]): Uint8Array => raw(OPCODE.WRITE, 0, ...bytes);
 
-const GREETINGS: readonly Row<Uint8Array>[] = [
+const HANDSHAKES: readonly Row<Uint8Array>[] = [
   ['a first frame that is no HELLO', raw(OPCODE.PING), 'PROTOCOL, closed'],
   ['a first frame that only nodes send', raw(OPCODE.WELCOME, 1, 2, 3), 'PROTOCOL, closed'],
   [
@@ -68,13 +68,17 @@ const GREETINGS: readonly Row<Uint8Array>[] = [
   ['a client of later versions only', hello({ minVersion: 2, maxVersion: 9 }), 'UNSUPPORTED_VERSION, closed'],
   ['versions the wrong way round', hello({ minVersion: 1, maxVersion: 0 }), 'UNSUPPORTED_VERSION, closed'],
   ['a client that takes frames of 1023 bytes', hello({ maxFrameBytes: 1023 }), 'PROTOCOL, closed'],
-  ['a HELLO longer than one may be', length(1025, OPCODE.HELLO, 0, 0, 0, 0), 'FRAME_TOO_LARGE, closed'],
-  ['a first frame of 4 GiB', length(0xffff_ffff), 'FRAME_TOO_LARGE, closed'],
-  ['a first frame of no bytes', length(0, 0, 0, 0, 0), 'PROTOCOL, closed'],
-  ['a first frame too short for its head', length(4, 1, 0, 0, 0), 'PROTOCOL, closed'],
+  [
+    'a HELLO longer than one may be',
+    lengthPrefixed(1025, OPCODE.HELLO, 0, 0, 0, 0),
+    'FRAME_TOO_LARGE, closed',
+  ],
+  ['a first frame of 4 GiB', lengthPrefixed(0xffff_ffff), 'FRAME_TOO_LARGE, closed'],
+  ['a first frame of no bytes', lengthPrefixed(0, 0, 0, 0, 0), 'PROTOCOL, closed'],
+  ['a first frame too short for its head', lengthPrefixed(4, 1, 0, 0, 0), 'PROTOCOL, closed'],
 ];
 
-const CUT_STREAMS: readonly Row<Uint8Array>[] = [
+const FRAMING_ERRORS: readonly Row<Uint8Array>[] = [
   ['three bytes and no more', Uint8Array.of(18, 0, 0), 'closed'],
   ['a HELLO that is cut off', hello().subarray(0, 12), 'closed'],
   [
@@ -84,15 +88,19 @@ const CUT_STREAMS: readonly Row<Uint8Array>[] = [
   ],
   [
     '19 MiB announced and ten bytes sent',
-    Buffer.concat([hello(), length(19 << 20, OPCODE.WRITE, 1, 0, 0, 0, 0, 1, 1, 0, 1)]),
+    Buffer.concat([hello(), lengthPrefixed(19 << 20, OPCODE.WRITE, 1, 0, 0, 0, 0, 1, 1, 0, 1)]),
     'closed',
   ],
 ];
 
 const FRAMES: readonly Row<Uint8Array>[] = [
   ['a second HELLO', hello(), 'PROTOCOL, closed'],
-  ['a frame longer than frames may be', length((20 << 20) + 1, OPCODE.GET), 'FRAME_TOO_LARGE, closed'],
-  ['a frame of no bytes', length(0), 'PROTOCOL, closed'],
+  [
+    'a frame longer than frames may be',
+    lengthPrefixed((20 << 20) + 1, OPCODE.GET),
+    'FRAME_TOO_LARGE, closed',
+  ],
+  ['a frame of no bytes', lengthPrefixed(0), 'PROTOCOL, closed'],
   ['a CREDIT for a stream that is not there', raw(OPCODE.CREDIT, 5), IGNORED],
   ['a CANCEL of nothing', raw(OPCODE.CANCEL), IGNORED],
   ['an opcode that nobody knows', raw(0x7f, 0), 'UNSUPPORTED'],
@@ -108,7 +116,7 @@ const READS: readonly Row<Uint8Array>[] = [
   ['a number without end', raw(OPCODE.GET, ...Array<number>(12).fill(0x80)), 'PROTOCOL'],
   [
     'a level of reading that does not exist',
-    request(OPCODE.GET, (w) => void level(3)(w).byteString(stored('a'))),
+    request(OPCODE.GET, (w) => void level(3)(w).byteString(toStoredKey('a'))),
     'PROTOCOL',
   ],
   [
@@ -124,7 +132,7 @@ const READS: readonly Row<Uint8Array>[] = [
   ],
   [
     'bytes behind the key',
-    request(OPCODE.GET, (w) => void level(0)(w).byteString(stored('a')).u8(0)),
+    request(OPCODE.GET, (w) => void level(0)(w).byteString(toStoredKey('a')).u8(0)),
     'PROTOCOL',
   ],
   [
@@ -144,13 +152,16 @@ const READS: readonly Row<Uint8Array>[] = [
   ],
   [
     'the state of a revision to come',
-    request(OPCODE.GET, (w) => void w.u8(0).varint(0).varint(9_999).byteString(stored('a'))),
+    request(OPCODE.GET, (w) => void w.u8(0).varint(0).varint(9_999).byteString(toStoredKey('a'))),
     'FUTURE_REVISION',
   ],
   ['unknown flags of a SCAN', request(OPCODE.SCAN, (w) => void level(0)(w.varint(0)).u8(0xf0)), 'PROTOCOL'],
   [
     'a SCAN of no records',
-    request(OPCODE.SCAN, (w) => void level(0)(w.varint(0)).u8(0).byteString(stored('')).varint(0).varint(1)),
+    request(
+      OPCODE.SCAN,
+      (w) => void level(0)(w.varint(0)).u8(0).byteString(toStoredKey('')).varint(0).varint(1),
+    ),
     'INVALID_ARGUMENT',
   ],
   [
@@ -168,7 +179,7 @@ const READS: readonly Row<Uint8Array>[] = [
       (w) =>
         void level(0)(w.varint(0))
           .u8(4)
-          .byteString(stored(''))
+          .byteString(toStoredKey(''))
           .byteString(Uint8Array.of(9))
           .varint(9)
           .varint(99),
@@ -178,7 +189,10 @@ const READS: readonly Row<Uint8Array>[] = [
   ['unknown flags of a RANGE', request(OPCODE.RANGE, (w) => void level(0)(w).u8(0xfe)), 'PROTOCOL'],
   [
     'an order that does not exist',
-    request(OPCODE.RANGE, (w) => void level(0)(w).u8(0).u8(0).u8(0xff).byteString(stored('a')).varint(0)),
+    request(
+      OPCODE.RANGE,
+      (w) => void level(0)(w).u8(0).u8(0).u8(0xff).byteString(toStoredKey('a')).varint(0),
+    ),
     'PROTOCOL',
   ],
   ['unknown flags of a WATCH', request(OPCODE.WATCH, (w) => void w.varint(9).u8(0xf0)), 'PROTOCOL'],
@@ -198,7 +212,7 @@ const nestedTxn = (depth: number): Operation => {
   return inner;
 };
 const AS_ROOT = encodeAsUser('root', 1, encodeCommand(write(put('a', 'stolen'))));
-const large = (bytes: number): string => 'x'.repeat(bytes);
+const stringOfSize = (bytes: number): string => 'x'.repeat(bytes);
 const WRITES: readonly Row<Uint8Array>[] = [
   ['a WRITE without a command', bytesOfCommand(), 'PROTOCOL'],
   ['a command of a later version', bytesOfCommand(9, 1, 0), 'UNSUPPORTED_VERSION'],
@@ -230,8 +244,8 @@ const WRITES: readonly Row<Uint8Array>[] = [
     'INVALID_ARGUMENT',
   ],
   ['a put without a key', command(write(put('', 'x'))), 'INVALID_ARGUMENT'],
-  ['a key of 64 KiB and a byte', command(write(put(large(65_537), 'x'))), 'KEY_TOO_LARGE'],
-  ['a value of 8 MiB and a byte', command(write(put('a', large((8 << 20) + 1)))), 'VALUE_TOO_LARGE'],
+  ['a key of 64 KiB and a byte', command(write(put(stringOfSize(65_537), 'x'))), 'KEY_TOO_LARGE'],
+  ['a value of 8 MiB and a byte', command(write(put('a', stringOfSize((8 << 20) + 1)))), 'VALUE_TOO_LARGE'],
   ['a delete of a range that ends before it begins: of nothing', command(write(remove('z', 'a'))), 'delete'],
   ['a key that is written twice', command(txn([put('n', '1'), put('n', '2')])), 'DUPLICATE_KEY'],
   ['transactions within each other, nine deep', command(txn([nestedTxn(9)])), 'TXN_TOO_DEEP'],
@@ -322,10 +336,10 @@ const MANAGEMENT: readonly Row<Uint8Array>[] = [
 
 let target: Target;
 
-function codeIn({ opcode, reader }: Frame): string {
+function responseCode({ opcode, reader }: Frame): string {
   if (opcode === OPCODE.ERROR || (opcode === OPCODE.STREAM_END && reader.remaining > 0)) {
     const { code, message } = decodeError(reader);
-    return withoutSecret(`${code} ${message}`).startsWith(code) ? code : message;
+    return flagLeakedSecret(`${code} ${message}`).startsWith(code) ? code : message;
   }
   if (opcode !== OPCODE.RESULT) return `frame ${opcode.toString(16)}`;
   const result = decodeResult(reader);
@@ -336,15 +350,15 @@ function codeIn({ opcode, reader }: Frame): string {
  * Sends bytes. Returns the response codes for the request or the connection, plus "closed" if the node
  * disconnects.
  */
-async function ask(bytes: Uint8Array, isGreeted: boolean, expected: string): Promise<string> {
+async function sendBytes(bytes: Uint8Array, isGreeted: boolean, expected: string): Promise<string> {
   const client = new RawClient(target.clients);
-  const answers = (): Frame[] => client.frames.filter(({ opcode }) => !FROM_NODES_AT_ANY_TIME.has(opcode));
+  const answers = (): Frame[] => client.frames.filter(({ opcode }) => !IGNORED_OPCODES.has(opcode));
   try {
     client.socket.write(isGreeted ? Buffer.concat([hello(), bytes]) : bytes);
-    if (isGreeted) client.send(OPCODE.PING, LAST_PING);
-    const isServed = (): boolean => client.frames.some(({ requestId }) => requestId === LAST_PING);
+    if (isGreeted) client.send(OPCODE.PING, FINAL_PING_ID);
+    const isServed = (): boolean => client.frames.some(({ requestId }) => requestId === FINAL_PING_ID);
     await client.until(() => client.ended || (isServed() && (answers().length > 0 || expected === IGNORED)));
-    const codes = answers().map(codeIn);
+    const codes = answers().map(responseCode);
     if (client.ended) codes.push('closed');
     return codes.join(', ') || IGNORED;
   } finally {
@@ -356,10 +370,10 @@ test.before(async () => {
   target = await Target.start();
 });
 
-test('greetings', () => checkRows(GREETINGS, (bytes, expected) => ask(bytes, false, expected)));
+test('greetings', () => checkRows(HANDSHAKES, (bytes, expected) => sendBytes(bytes, false, expected)));
 
 test('streams that end within a frame', () =>
-  checkRows(CUT_STREAMS, async (bytes) => {
+  checkRows(FRAMING_ERRORS, async (bytes) => {
     const client = new RawClient(target.clients);
     client.socket.end(bytes);
     await client.until(() => client.ended);
@@ -367,10 +381,14 @@ test('streams that end within a frame', () =>
   }));
 
 for (const [name, rows] of Object.entries({ FRAMES, READS, WRITES, MANAGEMENT }))
-  test(name.toLowerCase(), () => checkRows(rows, (bytes, expected) => ask(bytes, true, expected)));
+  test(name.toLowerCase(), () => checkRows(rows, (bytes, expected) => sendBytes(bytes, true, expected)));
 
 test('a crowd that announces 19 MiB each takes no memory for it', async () => {
-  const part = Buffer.concat([hello(), length(19 << 20, OPCODE.WRITE, 1, 0, 0, 0), Buffer.alloc(1_000)]);
+  const part = Buffer.concat([
+    hello(),
+    lengthPrefixed(19 << 20, OPCODE.WRITE, 1, 0, 0, 0),
+    Buffer.alloc(1_000),
+  ]);
   const crowd = Array.from({ length: 200 }, () => new RawClient(target.clients));
   for (const client of crowd) client.socket.write(part);
   await Promise.all(crowd.map((client) => client.until(() => client.frames.length > 0)));
@@ -379,5 +397,5 @@ test('a crowd that announces 19 MiB each takes no memory for it', async () => {
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
-test.after(endAll);
+test.after(killAll);
 test.run();

@@ -4,15 +4,15 @@
  */
 import { randomBytes } from 'node:crypto';
 import { signToken } from '../../src/security/tokens.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { askHttp, requestOf } from './http_bytes.ts';
+import { buildRequest, sendRawHttp } from './http_bytes.ts';
 import { checkRows, type Row } from './rows.ts';
 import { ROOT, SECRET, Target } from './target.ts';
 
 const ANN = { user: 'ann', password: `${SECRET}-ann` } as const;
 const basic = (pair: string): string => `Basic ${Buffer.from(pair).toString('base64')}`;
-const WRONG = '401 AUTH_FAILED';
+const AUTH_FAILED = '401 AUTH_FAILED';
 const NO_TOKEN = '401 UNAUTHENTICATED';
 const DENIED = '403 PERMISSION_DENIED';
 
@@ -20,18 +20,18 @@ const PASSWORDS: readonly Row<string>[] = [
   ['nobody', '', '401 USER_EMPTY'],
   ['a way to authenticate that does not exist', 'Digest username="root"', '401 USER_EMPTY'],
   ['Basic and nothing behind it', 'Basic', '401 USER_EMPTY'],
-  ['a name without a password', basic('root'), WRONG],
-  ['no base64', 'Basic ****', WRONG],
-  ['a wrong password', basic(`root:${SECRET}`), WRONG],
-  ['an empty password', basic('root:'), WRONG],
-  ['the password in capitals', basic(`root:${ROOT.password.toUpperCase()}`), WRONG],
-  ['the password and a zero byte', basic(`root:${ROOT.password}\0`), WRONG],
-  ['the password and a line end', basic(`root:${ROOT.password}\n`), WRONG],
-  ['the name in capitals', basic(`ROOT:${ROOT.password}`), WRONG],
-  ['a user that does not exist', basic(`nobody:${SECRET}`), WRONG],
-  ['the cluster itself, which has no name', basic(`:${SECRET}`), WRONG],
-  ['a user without a password', basic('robot:'), WRONG],
-  ['a password of 5,000 letters', basic(`root:${SECRET.repeat(500)}`), WRONG],
+  ['a name without a password', basic('root'), AUTH_FAILED],
+  ['no base64', 'Basic ****', AUTH_FAILED],
+  ['a wrong password', basic(`root:${SECRET}`), AUTH_FAILED],
+  ['an empty password', basic('root:'), AUTH_FAILED],
+  ['the password in capitals', basic(`root:${ROOT.password.toUpperCase()}`), AUTH_FAILED],
+  ['the password and a zero byte', basic(`root:${ROOT.password}\0`), AUTH_FAILED],
+  ['the password and a line end', basic(`root:${ROOT.password}\n`), AUTH_FAILED],
+  ['the name in capitals', basic(`ROOT:${ROOT.password}`), AUTH_FAILED],
+  ['a user that does not exist', basic(`nobody:${SECRET}`), AUTH_FAILED],
+  ['the cluster itself, which has no name', basic(`:${SECRET}`), AUTH_FAILED],
+  ['a user without a password', basic('robot:'), AUTH_FAILED],
+  ['a password of 5,000 letters', basic(`root:${SECRET.repeat(500)}`), AUTH_FAILED],
 ];
 
 interface Tokens {
@@ -41,38 +41,42 @@ interface Tokens {
 }
 
 /** Replaces the token's user name but keeps its signature. The name follows 13 bytes of numeric claims. */
-function renamed(token: string, user: string): string {
+function withForgedUser(token: string, user: string): string {
   const bytes = Buffer.from(token, 'base64url');
   return Buffer.concat([bytes.subarray(0, 13), Buffer.from(user), bytes.subarray(-32)]).toString('base64url');
 }
-function withLaterEnd(token: string): string {
+function withForgedExpiry(token: string): string {
   const bytes = Buffer.from(token, 'base64url');
   bytes.writeUIntBE(2 ** 47, 7, 6);
   return bytes.toString('base64url');
 }
-const FOREVER = { user: 'root', generation: 1, expiresAtMs: 2 ** 47 };
+const NON_EXPIRING_CLAIMS = { user: 'root', generation: 1, expiresAtMs: 2 ** 47 };
 
 const TOKENS: readonly Row<(tokens: Tokens) => string>[] = [
   ['a token that is a word', () => 'root', NO_TOKEN],
   ['half a token', ({ ann }) => ann.slice(0, 30), NO_TOKEN],
   ['a token with a letter too many', ({ ann }) => `${ann}A`, NO_TOKEN],
   ['a token with padding', ({ ann }) => `${ann}=`, NO_TOKEN],
-  ['a token in the name of root', ({ ann }) => renamed(ann, 'root'), NO_TOKEN],
-  ['a token that lasts longer than it did', ({ ann }) => withLaterEnd(ann), NO_TOKEN],
-  ['a token that another cluster has signed', () => signToken(randomBytes(32), FOREVER), NO_TOKEN],
-  ['a token that was signed with nothing', () => signToken(new Uint8Array(0), FOREVER), NO_TOKEN],
-  ['a token that was signed with zeros', () => signToken(new Uint8Array(32), FOREVER), NO_TOKEN],
+  ['a token in the name of root', ({ ann }) => withForgedUser(ann, 'root'), NO_TOKEN],
+  ['a token that lasts longer than it did', ({ ann }) => withForgedExpiry(ann), NO_TOKEN],
+  [
+    'a token that another cluster has signed',
+    () => signToken(randomBytes(32), NON_EXPIRING_CLAIMS),
+    NO_TOKEN,
+  ],
+  ['a token that was signed with nothing', () => signToken(new Uint8Array(0), NON_EXPIRING_CLAIMS), NO_TOKEN],
+  ['a token that was signed with zeros', () => signToken(new Uint8Array(32), NON_EXPIRING_CLAIMS), NO_TOKEN],
   ['a token of 10,000 letters', ({ ann }) => ann.padEnd(10_000, 'A'), NO_TOKEN],
   ['a token from before another password', ({ changed }) => changed, NO_TOKEN],
   ['the token of a user who was deleted', ({ deleted }) => deleted, NO_TOKEN],
 ];
 
-type Sent = readonly [head: string, body?: string, field?: string];
-const txn = (body: string): Sent => ['POST /v1/txn', body];
-const OWN = '{"type": "delete", "key": "app/none"}';
+type TestRequest = readonly [head: string, body?: string, field?: string];
+const txn = (body: string): TestRequest => ['POST /v1/txn', body];
+const PERMITTED_DELETE = '{"type": "delete", "key": "app/none"}';
 
 /** The user ann may read and write keys with the prefix `app/`. */
-const RIGHTS: readonly Row<Sent>[] = [
+const PERMISSION_CASES: readonly Row<TestRequest>[] = [
   ["to read somebody else's key", ['GET /v1/kv/a'], DENIED],
   ['to learn whether it is there', ['HEAD /v1/kv/a'], '403'],
   ['to learn whether a key is not there', ['GET /v1/kv/nothing'], DENIED],
@@ -84,7 +88,11 @@ const RIGHTS: readonly Row<Sent>[] = [
   ['to read the past', ['GET /v1/kv/a?revision=2'], DENIED],
   ['to go out of its prefix', ['GET /v1/kv/app/../a?key=a'], '404 NOT_FOUND'],
   ['to watch it', ['GET /v1/watch?key=a'], DENIED],
-  ['to compare it', txn(`{"compare": [{"key": "a", "value": "first"}], "then": [${OWN}]}`), DENIED],
+  [
+    'to compare it',
+    txn(`{"compare": [{"key": "a", "value": "first"}], "then": [${PERMITTED_DELETE}]}`),
+    DENIED,
+  ],
   [
     'to compare it where nothing hangs on it',
     txn('{"compare": [{"key": "a", "exists": true}], "then": []}'),
@@ -109,7 +117,7 @@ const RIGHTS: readonly Row<Sent>[] = [
   ],
   [
     'to write both in one batch',
-    ['POST /v1/batch', `{"operations": [${OWN}, {"type": "delete", "key": "a"}]}`],
+    ['POST /v1/batch', `{"operations": [${PERMITTED_DELETE}, {"type": "delete", "key": "a"}]}`],
     DENIED,
   ],
   ['to count on it', ['POST /v1/increment', '{"key": "a"}'], DENIED],
@@ -144,16 +152,16 @@ let target: Target;
 let tokens: Tokens;
 let session: string;
 
-const ask = (head: string, authorization: string, body?: string, field?: string): Promise<string> => {
+const sendRequest = (head: string, authorization: string, body?: string, field?: string): Promise<string> => {
   const fields = [
     ...(authorization === '' ? [] : [`Authorization: ${authorization}`]),
     ...(field === undefined ? [] : [field]),
   ];
-  return askHttp(target.clients, requestOf(target.clients, head, { fields, body }));
+  return sendRawHttp(target.clients, buildRequest(target.clients, head, { fields, body }));
 };
 
 /** Sends a POST as the given user and returns one field of the JSON response. */
-async function asked(
+async function postForField(
   path: string,
   field: string,
   { user, password }: { readonly user: string; readonly password: string },
@@ -175,23 +183,23 @@ test.before(async () => {
   }
   await auth.addUser('robot', undefined);
   const [ann, changed, deleted] = await Promise.all(
-    [ANN.user, 'changed', 'deleted'].map((user) => asked('login', 'token', { ...ANN, user })),
+    [ANN.user, 'changed', 'deleted'].map((user) => postForField('login', 'token', { ...ANN, user })),
   );
-  session = await asked('sessions', 'session', ROOT);
+  session = await postForField('sessions', 'session', ROOT);
   tokens = { ann: ann!, changed: changed!, deleted: deleted! };
   await auth.changePassword('changed', `${SECRET}-other`);
   await auth.deleteUser('deleted');
 });
 
-test('passwords', () => checkRows(PASSWORDS, (authorization) => ask('GET /v1/kv/a', authorization)));
-test('tokens', () => checkRows(TOKENS, (token) => ask('GET /v1/kv/a', `Bearer ${token(tokens)}`)));
+test('passwords', () => checkRows(PASSWORDS, (authorization) => sendRequest('GET /v1/kv/a', authorization)));
+test('tokens', () => checkRows(TOKENS, (token) => sendRequest('GET /v1/kv/a', `Bearer ${token(tokens)}`)));
 test('what a user with few rights tries', () =>
-  checkRows(RIGHTS, ([head, body, field]) => {
+  checkRows(PERMISSION_CASES, ([head, body, field]) => {
     const authorization = head.includes('/v3/') ? tokens.ann : `Bearer ${tokens.ann}`;
-    return ask(head, authorization, body, field?.replace('SESSION', session));
+    return sendRequest(head, authorization, body, field?.replace('SESSION', session));
   }));
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
-test.after(endAll);
+test.after(killAll);
 test.run();

@@ -2,9 +2,9 @@
  * Tests malformed and malicious HTTP/1.1 requests. The node sends at most one clear response and never
  * executes a smuggled request.
  */
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { askHttp } from './http_bytes.ts';
+import { sendRawHttp } from './http_bytes.ts';
 import { checkRows, type Row } from './rows.ts';
 import { Target } from './target.ts';
 
@@ -84,7 +84,7 @@ const BODIES: readonly Row<string>[] = [
   ['an answer instead of the next request', `${get(HOST, '/nothing')}HTTP/1.1 200 OK\r\n\r\n`, '400'],
 ];
 
-const CUT_OFF: readonly Row<string>[] = [
+const TRUNCATED_REQUESTS: readonly Row<string>[] = [
   ['half a method', 'GE', 'closed'],
   ['half a head', `GET / HTTP/1.1\r\nHos`, '400'],
   ['a body that never comes', post('Content-Length: 1000\r\n', 'abc'), '400'],
@@ -99,11 +99,12 @@ test.before(async () => {
 
 for (const [name, rows] of Object.entries({ REQUEST_LINES, HEADERS, BODIES }))
   test(name.toLowerCase().replace('_', ' '), () =>
-    checkRows(rows, (bytes) => askHttp(target.clients, bytes)),
+    checkRows(rows, (bytes) => sendRawHttp(target.clients, bytes)),
   );
-test('requests that are cut off', () => checkRows(CUT_OFF, (bytes) => askHttp(target.clients, bytes, true)));
+test('requests that are cut off', () =>
+  checkRows(TRUNCATED_REQUESTS, (bytes) => sendRawHttp(target.clients, bytes, true)));
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
-test.after(endAll);
+test.after(killAll);
 test.run();

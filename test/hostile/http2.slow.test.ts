@@ -7,9 +7,9 @@ import { gzipSync } from 'node:zlib';
 import { type Code, goNameOf } from '../../src/api/grpc/status.ts';
 import { HeaderDecoder } from '../../src/api/http2/hpack/decoder.ts';
 import { literalBlock, RawClient, rawFrame, rawPreface } from '../api/grpc/h2_server.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { checkRows, type Row, withoutSecret } from './rows.ts';
+import { checkRows, flagLeakedSecret, type Row } from './rows.ts';
 import { SECRET, Target } from './target.ts';
 
 const DATA = 0;
@@ -18,7 +18,7 @@ const RESET = 3;
 const GOAWAY = 7;
 const END_STREAM = 1;
 const END_HEADERS = 4;
-const REASONS: Readonly<Record<number, string>> = {
+const ERROR_NAMES: Readonly<Record<number, string>> = {
   1: 'PROTOCOL_ERROR',
   9: 'COMPRESSION_ERROR',
   11: 'ENHANCE_YOUR_CALM',
@@ -31,42 +31,46 @@ const POST: Fields = [
   [':path', '/v1/batch'],
   [':authority', 'a'],
 ];
-const without = (name: string): Fields => POST.filter(([one]) => one !== name);
-const whole = (block: Uint8Array): Buffer => rawFrame(HEADERS, END_HEADERS | END_STREAM, 1, block);
-const request = (fields: Fields): Buffer => whole(literalBlock(fields));
+const withoutHeader = (name: string): Fields => POST.filter(([one]) => one !== name);
+const headersFrame = (block: Uint8Array): Buffer => rawFrame(HEADERS, END_HEADERS | END_STREAM, 1, block);
+const request = (fields: Fields): Buffer => headersFrame(literalBlock(fields));
 const bytes = (...list: number[]): Uint8Array => Uint8Array.from(list);
 
 /**
  * Adds a 4,000-byte field to the HPACK table, then sends 12,000 one-byte references to it. This expands to 48
  * MB of headers.
  */
-const UNFOLDING = Buffer.concat([
+const HPACK_BOMB = Buffer.concat([
   bytes(0x40, 1, 0x78, 0x7f, 0xa1, 0x1e),
   Buffer.alloc(4_000, 0x61),
   Buffer.alloc(12_000, 0xbe),
 ]);
 
 const BLOCKS: readonly Row<Buffer>[] = [
-  ['field 0 of the table', whole(bytes(0x80)), 'COMPRESSION_ERROR, closed'],
-  ['a field that the table does not have', whole(bytes(0xbe)), 'COMPRESSION_ERROR, closed'],
-  ['a field far behind the table', whole(bytes(0xff, 0xff, 0xff, 0x7f)), 'COMPRESSION_ERROR, closed'],
-  ['a table of 4 GiB', whole(bytes(0x3f, 0xe0, 0xff, 0xff, 0xff, 0x0f)), 'COMPRESSION_ERROR, closed'],
-  ['a table that is resized between fields', whole(bytes(0x83, 0x20)), 'COMPRESSION_ERROR, closed'],
-  ['a number without end', whole(bytes(0xff, ...Array<number>(20).fill(0x80))), 'COMPRESSION_ERROR, closed'],
-  ['a name longer than its block', whole(bytes(0, 100, 0x61)), 'COMPRESSION_ERROR, closed'],
+  ['field 0 of the table', headersFrame(bytes(0x80)), 'COMPRESSION_ERROR, closed'],
+  ['a field that the table does not have', headersFrame(bytes(0xbe)), 'COMPRESSION_ERROR, closed'],
+  ['a field far behind the table', headersFrame(bytes(0xff, 0xff, 0xff, 0x7f)), 'COMPRESSION_ERROR, closed'],
+  ['a table of 4 GiB', headersFrame(bytes(0x3f, 0xe0, 0xff, 0xff, 0xff, 0x0f)), 'COMPRESSION_ERROR, closed'],
+  ['a table that is resized between fields', headersFrame(bytes(0x83, 0x20)), 'COMPRESSION_ERROR, closed'],
+  [
+    'a number without end',
+    headersFrame(bytes(0xff, ...Array<number>(20).fill(0x80))),
+    'COMPRESSION_ERROR, closed',
+  ],
+  ['a name longer than its block', headersFrame(bytes(0, 100, 0x61)), 'COMPRESSION_ERROR, closed'],
   [
     'a code of Huffman that ends within a letter',
-    whole(bytes(0, 0x81, 0x00, 1, 0x61)),
+    headersFrame(bytes(0, 0x81, 0x00, 1, 0x61)),
     'COMPRESSION_ERROR, closed',
   ],
   [
     'the end of a text within a text',
-    whole(bytes(0, 0x84, 0xff, 0xff, 0xff, 0xff, 1, 0x61)),
+    headersFrame(bytes(0, 0x84, 0xff, 0xff, 0xff, 0xff, 1, 0x61)),
     'COMPRESSION_ERROR, closed',
   ],
-  ['headers that unfold to 48 MB', whole(UNFOLDING), 'ENHANCE_YOUR_CALM'],
-  ['no method', request(without(':method')), 'PROTOCOL_ERROR'],
-  ['no path', request(without(':path')), 'PROTOCOL_ERROR'],
+  ['headers that unfold to 48 MB', headersFrame(HPACK_BOMB), 'ENHANCE_YOUR_CALM'],
+  ['no method', request(withoutHeader(':method')), 'PROTOCOL_ERROR'],
+  ['no path', request(withoutHeader(':path')), 'PROTOCOL_ERROR'],
   ['two paths', request([...POST, [':path', '/v1/kv/a']]), 'PROTOCOL_ERROR'],
   ['a line end in a field', request([...POST, ['x', 'a\r\nauthorization: root']]), 'PROTOCOL_ERROR'],
   ['a zero byte in a field', request([...POST, ['x', 'a\0b']]), 'PROTOCOL_ERROR'],
@@ -79,7 +83,7 @@ const BLOCKS: readonly Row<Buffer>[] = [
   ['a body shorter than it says', request([...POST, ['content-length', '50']]), 'PROTOCOL_ERROR'],
   ['a page of somebody else', request([...POST, ['origin', 'https://evil.example']]), '403'],
   ['a body that is no JSON', request(POST), '400'],
-  ['a path that is no path', request([...without(':path'), [':path', '*']]), '404'],
+  ['a path that is no path', request([...withoutHeader(':path'), [':path', '*']]), '404'],
 ];
 
 interface Call {
@@ -96,13 +100,13 @@ function message(content: Uint8Array, flag = 0, length = content.length): Buffer
   prefix.writeUInt32BE(length, 1);
   return Buffer.concat([prefix, content]);
 }
-const called = (path: string, ...content: number[]): Call => ({ path, body: message(bytes(...content)) });
-const put = (...content: number[]): Call => called(PUT, ...content);
+const grpcCall = (path: string, ...content: number[]): Call => ({ path, body: message(bytes(...content)) });
+const put = (...content: number[]): Call => grpcCall(PUT, ...content);
 const gzip = (content: Uint8Array): Call => ({
   fields: [['grpc-encoding', 'gzip']],
   body: message(content, 1),
 });
-const with_ = (name: string, value: string): Call => ({ fields: [[name, value]], body: message(KEY) });
+const withHeader = (name: string, value: string): Call => ({ fields: [[name, value]], body: message(KEY) });
 const text = (value: string): number[] => [value.length, ...Buffer.from(value)];
 
 const MESSAGES: readonly Row<Call>[] = [
@@ -114,13 +118,13 @@ const MESSAGES: readonly Row<Call>[] = [
   ['a compressed message without saying how', { body: message(KEY, 1) }, 'Internal'],
   ['gzip that is none', gzip(KEY), 'Internal'],
   ['30 KB of gzip that unfold to 30 MB', gzip(gzipSync(Buffer.alloc(30 << 20))), 'ResourceExhausted'],
-  ['a compression that nobody knows', with_('grpc-encoding', 'rot13'), 'Unimplemented'],
-  ['a time-out that is a word', with_('grpc-timeout', 'soon'), 'Internal'],
-  ['a time-out of nine digits', with_('grpc-timeout', '999999999S'), 'Internal'],
-  ['a call that does not exist', called('/etcdserverpb.KV/Rename'), 'Unimplemented'],
-  ['a service that does not exist', called('/evil.Service/Put'), 'Unimplemented'],
-  ['a path without a call', called('/'), 'Unimplemented'],
-  ['the property of all objects as a call', called('/__proto__/constructor'), 'Unimplemented'],
+  ['a compression that nobody knows', withHeader('grpc-encoding', 'rot13'), 'Unimplemented'],
+  ['a time-out that is a word', withHeader('grpc-timeout', 'soon'), 'Internal'],
+  ['a time-out of nine digits', withHeader('grpc-timeout', '999999999S'), 'Internal'],
+  ['a call that does not exist', grpcCall('/etcdserverpb.KV/Rename'), 'Unimplemented'],
+  ['a service that does not exist', grpcCall('/evil.Service/Put'), 'Unimplemented'],
+  ['a path without a call', grpcCall('/'), 'Unimplemented'],
+  ['the property of all objects as a call', grpcCall('/__proto__/constructor'), 'Unimplemented'],
   ['field 0', put(0x02, 0), 'Internal'],
   ['a field that goes beyond its message', put(0x0a, 100, 0x6e), 'Internal'],
   ['a field of 4 GiB', put(0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f), 'Internal'],
@@ -128,39 +132,39 @@ const MESSAGES: readonly Row<Call>[] = [
   ['a group, which nobody has used since 2008', put(0x0b, 0x0c), 'Internal'],
   ['a kind of field that does not exist', put(0x0f, 1), 'Internal'],
   ['a number of eleven bytes', put(0x18, ...Array<number>(10).fill(0x80), 1), 'Internal'],
-  ['a name that is no text', called('/etcdserverpb.Auth/UserGet', 0x0a, 2, 0xc0, 0xaf), 'Internal'],
+  ['a name that is no text', grpcCall('/etcdserverpb.Auth/UserGet', 0x0a, 2, 0xc0, 0xaf), 'Internal'],
   ['a put without a key', put(), 'InvalidArgument'],
   ['a put under a lease that nobody granted', put(...KEY, 0x18, 77), 'NotFound'],
   [
     'a lease for ever',
-    called('/etcdserverpb.Lease/LeaseGrant', 0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f),
+    grpcCall('/etcdserverpb.Lease/LeaseGrant', 0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f),
     'OutOfRange',
   ],
-  ['history up to a revision to come', called('/etcdserverpb.KV/Compact', 0x08, 0x8f, 0x4e), 'OutOfRange'],
+  ['history up to a revision to come', grpcCall('/etcdserverpb.KV/Compact', 0x08, 0x8f, 0x4e), 'OutOfRange'],
   [
     'history up to a revision below 0',
-    called('/etcdserverpb.KV/Compact', 0x08, ...Array<number>(9).fill(0xff), 1),
+    grpcCall('/etcdserverpb.KV/Compact', 0x08, ...Array<number>(9).fill(0xff), 1),
     'OutOfRange',
   ],
-  ['a member that is not there', called('/etcdserverpb.Cluster/MemberRemove', 0x08, 77), 'NotFound'],
+  ['a member that is not there', grpcCall('/etcdserverpb.Cluster/MemberRemove', 0x08, 77), 'NotFound'],
   [
     'a member at a path',
-    called('/etcdserverpb.Cluster/MemberAdd', 0x0a, ...text('file:///etc')),
+    grpcCall('/etcdserverpb.Cluster/MemberAdd', 0x0a, ...text('file:///etc')),
     'InvalidArgument',
   ],
   [
     'rights to be enforced without a user root',
-    called('/etcdserverpb.Auth/AuthEnable'),
+    grpcCall('/etcdserverpb.Auth/AuthEnable'),
     'FailedPrecondition',
   ],
   [
     'a password where rights are not enforced',
-    called('/etcdserverpb.Auth/Authenticate', 0x0a, ...text('root'), 0x12, ...text(SECRET)),
+    grpcCall('/etcdserverpb.Auth/Authenticate', 0x0a, ...text('root'), 0x12, ...text(SECRET)),
     'FailedPrecondition',
   ],
   [
     'a user whose hash the client has made',
-    called('/etcdserverpb.Auth/UserAdd', 0x0a, ...text('n'), 0x22, ...text(SECRET)),
+    grpcCall('/etcdserverpb.Auth/UserAdd', 0x0a, ...text('n'), 0x22, ...text(SECRET)),
     'Unimplemented',
   ],
 ];
@@ -171,7 +175,7 @@ let target: Target;
  * Sends frames. Returns the error that ended the stream or connection, or else the gRPC status, or else the
  * HTTP status.
  */
-async function ask(...frames: Uint8Array[]): Promise<string> {
+async function sendFrames(...frames: Uint8Array[]): Promise<string> {
   const client = new RawClient(Number(target.clients.split(':')[1]));
   try {
     client.send(rawPreface, ...frames);
@@ -183,16 +187,16 @@ async function ask(...frames: Uint8Array[]): Promise<string> {
     );
     if (end?.type === GOAWAY) {
       await client.until(() => undefined);
-      return `${REASONS[end.payload.readUInt32BE(4)]}, closed`;
+      return `${ERROR_NAMES[end.payload.readUInt32BE(4)]}, closed`;
     }
-    if (end?.type === RESET) return REASONS[end.payload.readUInt32BE(0)] ?? end.payload.toString('hex');
+    if (end?.type === RESET) return ERROR_NAMES[end.payload.readUInt32BE(0)] ?? end.payload.toString('hex');
     const decoder = new HeaderDecoder({ maxTableBytes: 4_096, maxListBytes: 65_536 });
     const fields = new Map<string, string>();
     for (const { type, payload } of client.frames) {
       const list = type === HEADERS ? (decoder.decode(payload) ?? []) : [];
       for (let i = 0; i < list.length; i += 2) fields.set(list[i]!, list[i + 1]!);
     }
-    const said = withoutSecret(fields.get('grpc-message') ?? '');
+    const said = flagLeakedSecret(fields.get('grpc-message') ?? '');
     if (said.includes(SECRET)) return said;
     const status = fields.get('grpc-status');
     return status === undefined ? (fields.get(':status') ?? 'closed') : goNameOf(Number(status) as Code);
@@ -214,21 +218,21 @@ test.before(async () => {
   target = await Target.start();
 });
 
-test('header blocks and requests', () => checkRows(BLOCKS, (frame) => ask(frame)));
+test('header blocks and requests', () => checkRows(BLOCKS, (frame) => sendFrames(frame)));
 
 test('messages of gRPC', () =>
   checkRows(MESSAGES, ({ path = PUT, fields = [], body }) => {
     const head: Fields = [
-      ...without(':path'),
+      ...withoutHeader(':path'),
       [':path', path],
       ['content-type', 'application/grpc'],
       ['te', 'trailers'],
       ...fields,
     ];
-    return ask(rawFrame(HEADERS, END_HEADERS, 1, literalBlock(head)), ...dataFrames(body));
+    return sendFrames(rawFrame(HEADERS, END_HEADERS, 1, literalBlock(head)), ...dataFrames(body));
   }));
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
-test.after(endAll);
+test.after(killAll);
 test.run();

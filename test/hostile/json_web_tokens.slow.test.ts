@@ -3,18 +3,18 @@
  * those of a trusted external issuer.
  */
 import { exportJWK, type JWTHeaderParameters, SignJWT } from 'jose';
-import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import {
   ecKeys,
-  file,
   type KeyPair,
   keySet,
   privatePem,
   publicPem,
-  unsigned,
+  unsignedJwt,
+  writePrivateFile,
 } from '../security/jwt/jwt_lab.ts';
 import { test } from '../suite.ts';
-import { askHttp, requestOf } from './http_bytes.ts';
+import { buildRequest, sendRawHttp } from './http_bytes.ts';
 import { checkRows, type Row } from './rows.ts';
 import { Target } from './target.ts';
 
@@ -33,12 +33,12 @@ function token(
   const all = { iss: ISSUER, aud: 'kvorum', sub: 'ann', iat: inSeconds(0), exp: inSeconds(600), ...claims };
   return new SignJWT(all).setProtectedHeader({ alg: 'ES256', kid: 'k', ...header }).sign(key);
 }
-const ofCluster = (claims: Readonly<Record<string, unknown>>, key = own.privateKey): Promise<string> =>
+const clusterToken = (claims: Readonly<Record<string, unknown>>, key = own.privateKey): Promise<string> =>
   new SignJWT({ username: 'root', exp: inSeconds(600), ...claims })
     .setProtectedHeader({ alg: 'ES256' })
     .sign(key);
 /** Returns a token with one of its dot-separated parts replaced. */
-const changed = async (part: number, text: string): Promise<string> =>
+const tamperedToken = async (part: number, text: string): Promise<string> =>
   (await token()).split('.').with(part, text).join('.');
 const base64 = (text: string): string => Buffer.from(text).toString('base64url');
 
@@ -46,22 +46,22 @@ const TOKENS: readonly Row<() => string | Promise<string>>[] = [
   ['the right token, of a user without rights', () => token(), DENIED],
   [
     'signed by nobody',
-    () => unsigned({ iss: ISSUER, aud: 'kvorum', sub: 'root', exp: inSeconds(600) }),
+    () => unsignedJwt({ iss: ISSUER, aud: 'kvorum', sub: 'root', exp: inSeconds(600) }),
     REFUSED,
   ],
   [
     'signed by nobody, in the name of the cluster',
-    () => unsigned({ username: 'root', exp: inSeconds(600) }),
+    () => unsignedJwt({ username: 'root', exp: inSeconds(600) }),
     REFUSED,
   ],
-  ['without its signature', () => changed(2, ''), REFUSED],
+  ['without its signature', () => tamperedToken(2, ''), REFUSED],
   [
     'with other claims',
-    () => changed(1, base64(JSON.stringify({ iss: ISSUER, aud: 'kvorum', sub: 'root' }))),
+    () => tamperedToken(1, base64(JSON.stringify({ iss: ISSUER, aud: 'kvorum', sub: 'root' }))),
     REFUSED,
   ],
-  ['claims that are no JSON', () => changed(1, base64('root')), REFUSED],
-  ['a head that is no JSON', () => changed(0, base64('ES256')), REFUSED],
+  ['claims that are no JSON', () => tamperedToken(1, base64('root')), REFUSED],
+  ['a head that is no JSON', () => tamperedToken(0, base64('ES256')), REFUSED],
   [
     'the public key as a password',
     () => token({}, { alg: 'HS256' }, Buffer.from(publicPem(theirs))),
@@ -80,10 +80,10 @@ const TOKENS: readonly Row<() => string | Promise<string>>[] = [
   ],
   ['a key that the issuer does not have', () => token({}, { kid: 'other' }), REFUSED],
   ['a key at a path', () => token({}, { kid: '../../../../dev/null' }, stranger.privateKey), REFUSED],
-  ['of the cluster, by the key of a stranger', () => ofCluster({}, stranger.privateKey), REFUSED],
-  ['of the cluster, by the key of the issuer', () => ofCluster({}, theirs.privateKey), REFUSED],
+  ['of the cluster, by the key of a stranger', () => clusterToken({}, stranger.privateKey), REFUSED],
+  ['of the cluster, by the key of the issuer', () => clusterToken({}, theirs.privateKey), REFUSED],
   ['of the issuer, by the key of the cluster', () => token({}, {}, own.privateKey), REFUSED],
-  ['of the cluster, after its end', () => ofCluster({ exp: inSeconds(-60) }), REFUSED],
+  ['of the cluster, after its end', () => clusterToken({ exp: inSeconds(-60) }), REFUSED],
   ['after its end', () => token({ exp: inSeconds(-600) }), REFUSED],
   ['without an end', () => token({ exp: undefined }), REFUSED],
   ['before its begin', () => token({ nbf: inSeconds(600) }), REFUSED],
@@ -100,11 +100,11 @@ const TOKENS: readonly Row<() => string | Promise<string>>[] = [
 let target: Target;
 test.before(async () => {
   const directory = temporaryDirectory();
-  const pub = file(directory, 'public.pem', publicPem(own));
-  const priv = file(directory, 'private.pem', privatePem(own));
+  const pub = writePrivateFile(directory, 'public.pem', publicPem(own));
+  const priv = writePrivateFile(directory, 'private.pem', privatePem(own));
   const env = {
     KVORUM_AUTH_TOKEN: `jwt,pub-key=${pub},priv-key=${priv},sign-method=ES256`,
-    KVORUM_AUTH_JWKS: file(directory, 'keys.json', JSON.stringify(await keySet({ k: theirs }))),
+    KVORUM_AUTH_JWKS: writePrivateFile(directory, 'keys.json', JSON.stringify(await keySet({ k: theirs }))),
     KVORUM_AUTH_ISSUER: ISSUER,
     KVORUM_AUTH_AUDIENCE: 'kvorum',
     KVORUM_AUTH_ROLES_CLAIM: 'roles',
@@ -117,10 +117,10 @@ test.before(async () => {
 test('tokens', () =>
   checkRows(TOKENS, async (make) => {
     const fields = [`Authorization: Bearer ${await make()}`];
-    return askHttp(target.clients, requestOf(target.clients, 'GET /v1/kv/a', { fields }));
+    return sendRawHttp(target.clients, buildRequest(target.clients, 'GET /v1/kv/a', { fields }));
   }));
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
-test.after(endAll);
+test.after(killAll);
 test.run();

@@ -6,11 +6,11 @@
 import { connect, createInbox, headers, type NatsConnection } from '@nats-io/transport-node';
 import { subjectsOf } from '../../src/nats/subjects.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
-import { checkRows, type Row, withoutSecret } from './rows.ts';
+import { checkRows, flagLeakedSecret, type Row } from './rows.ts';
 import { SECRET, Target } from './target.ts';
 
 const SUBJECTS = subjectsOf('main');
@@ -18,24 +18,24 @@ const USERS = `authorization { users: [
   { user: node, password: ${SECRET} }
   { user: app, password: app, permissions: { publish: ["kvorum.main.>", "$SRV.>"], subscribe: ["_INBOX.>"] } }
 ] }`;
-const SILENT_MS = 300;
-const NOTHING = 'nothing';
+const NO_RESPONSE_WAIT_MS = 300;
+const NO_RESPONSE = 'nothing';
 
-interface Sent {
+interface TestRequest {
   readonly call: string;
   readonly data?: string | Uint8Array;
   readonly fields?: Readonly<Record<string, string>>;
 }
 
 const JSON_TYPE = { 'Content-Type': 'application/json' };
-const json = (call: string, data: string, fields: Sent['fields'] = {}): Sent => ({
+const json = (call: string, data: string, fields: TestRequest['fields'] = {}): TestRequest => ({
   call,
   data,
   fields: { ...JSON_TYPE, ...fields },
 });
-const bytes = (call: string, ...list: number[]): Sent => ({ call, data: Uint8Array.from(list) });
+const bytes = (call: string, ...list: number[]): TestRequest => ({ call, data: Uint8Array.from(list) });
 
-const CALLS: readonly Row<Sent>[] = [
+const CALLS: readonly Row<TestRequest>[] = [
   ['a call that does not exist', json('rename', '{}'), 'no responders'],
   ['a call whose name goes on', json('get.a', '{}'), 'no responders'],
   ['a body that is no JSON', json('put', 'key=n'), '400'],
@@ -81,10 +81,10 @@ const CALLS: readonly Row<Sent>[] = [
   ['a watch with unknown flags', bytes('watch', 0, 9, 0xf0), 'PROTOCOL'],
 ];
 
-const PACKETS: readonly Row<Sent>[] = [
-  ['no packet', bytes('stream'), NOTHING],
-  ['a packet of three bytes', bytes('stream', 1, 2, 3), NOTHING],
-  ['a packet of an unknown kind', bytes('stream', 99, 1, 0, 0, 0, 0, 0), NOTHING],
+const PACKETS: readonly Row<TestRequest>[] = [
+  ['no packet', bytes('stream'), NO_RESPONSE],
+  ['a packet of three bytes', bytes('stream', 1, 2, 3), NO_RESPONSE],
+  ['a packet of an unknown kind', bytes('stream', 99, 1, 0, 0, 0, 0, 0), NO_RESPONSE],
   ['a stream in a version of the future', bytes('stream', 1, 1, 0, 0, 0, 0, 0, 9, 0, 4, 0, 0), 'reset'],
   [
     'data of a stream that was never opened',
@@ -96,8 +96,8 @@ const PACKETS: readonly Row<Sent>[] = [
     bytes('stream', 5, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0),
     'reset',
   ],
-  ['the reset of nothing', bytes('stream', 6, 4, 0, 0, 0, 0, 0), NOTHING],
-  ['an acknowledgement of nothing', bytes('ack.1.abc.7'), NOTHING],
+  ['the reset of nothing', bytes('stream', 6, 4, 0, 0, 0, 0, 0), NO_RESPONSE],
+  ['an acknowledgement of nothing', bytes('ack.1.abc.7'), NO_RESPONSE],
 ];
 
 const binaries = requireBinaries(['nats-server']);
@@ -108,18 +108,18 @@ if (binaries !== undefined) {
   let client: NatsConnection;
 
   /** Sends a request and returns the code of the first response. */
-  const ask = async ({ call, data = '', fields = {} }: Sent, expected: string): Promise<string> => {
+  const ask = async ({ call, data = '', fields = {} }: TestRequest, expected: string): Promise<string> => {
     const given = headers();
     for (const [name, value] of Object.entries(fields)) given.set(name, value);
     try {
-      const timeout = expected === NOTHING ? SILENT_MS : 10_000;
+      const timeout = expected === NO_RESPONSE ? NO_RESPONSE_WAIT_MS : 10_000;
       const answer = await client.request(SUBJECTS.call(call), data, { timeout, headers: given });
-      const said = withoutSecret(answer.string());
+      const said = flagLeakedSecret(answer.string());
       if (said.includes(SECRET)) return said;
       const code = answer.headers?.get('Kvorum-Code') || answer.headers?.get('Nats-Service-Error-Code');
       return code || (answer.data[0] === 6 ? 'reset' : answer.string());
     } catch (error) {
-      return /no responders/i.test(String(error)) ? 'no responders' : NOTHING;
+      return /no responders/i.test(String(error)) ? 'no responders' : NO_RESPONSE;
     }
   };
 
@@ -146,7 +146,7 @@ if (binaries !== undefined) {
   test.after(async () => {
     await client?.close();
     await nats?.stop();
-    await endAll();
+    await killAll();
   });
   test.run();
 }

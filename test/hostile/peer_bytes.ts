@@ -3,14 +3,14 @@ import type { Socket } from 'node:net';
 import { errorCodeOf } from '../../src/errors.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { KIND_PING, KIND_PONG, KIND_REFUSAL, KIND_WELCOME } from '../../transports/peer_handshake.ts';
-import { framed, Stranger } from '../transports/tcp_lab.ts';
+import { framed, RawClient } from '../transports/tcp_lab.ts';
 import { until } from '../waiting.ts';
 
-export const KVPR = Buffer.from('KVPR');
+export const PEER_MAGIC = Buffer.from('KVPR');
 /** The node ID that test connections claim. */
-export const OTHER = 5;
+export const FAKE_PEER_ID = 5;
 
-export interface Greeting {
+export interface HelloFields {
   readonly magic?: Buffer;
   readonly version?: number;
   readonly from?: number;
@@ -19,8 +19,8 @@ export interface Greeting {
 }
 
 /** Builds a hello that node 1 of this cluster accepts. `greeting` overrides individual fields. */
-export function hello(cluster: bigint, greeting: Greeting = {}): Buffer {
-  const { magic = KVPR, version = 1, from = OTHER, to = 1, more = new Uint8Array(0) } = greeting;
+export function hello(cluster: bigint, greeting: HelloFields = {}): Buffer {
+  const { magic = PEER_MAGIC, version = 1, from = FAKE_PEER_ID, to = 1, more = new Uint8Array(0) } = greeting;
   const out = new ByteWriter().u8(1).raw(magic).u8(version);
   return framed(out.bigU64(cluster).varint(from).varint(to).raw(more).finish());
 }
@@ -29,14 +29,14 @@ export function hello(cluster: bigint, greeting: Greeting = {}): Buffer {
  * Sends bytes. Returns the responses and the connection's final state: "served" if the node still answers a
  * ping, otherwise "closed".
  */
-export async function talk(socket: Socket, bytes: Uint8Array): Promise<string> {
-  const stranger = new Stranger(socket);
+export async function exchangeBytes(socket: Socket, bytes: Uint8Array): Promise<string> {
+  const stranger = new RawClient(socket);
   try {
     socket.write(bytes);
     socket.write(framed(Uint8Array.of(KIND_PING)));
-    const isServed = (): boolean => stranger.heard.some(([kind]) => kind === KIND_PONG);
+    const isServed = (): boolean => stranger.received.some(([kind]) => kind === KIND_PONG);
     await until(() => stranger.closed || isServed(), 'an answer');
-    const said = stranger.heard.flatMap((payload) => {
+    const said = stranger.received.flatMap((payload) => {
       if (payload[0] === KIND_WELCOME) return ['welcome'];
       return payload[0] === KIND_REFUSAL ? [errorCodeOf(payload[1]! | (payload[2]! << 8))] : [];
     });

@@ -5,35 +5,35 @@ import { connect as connectPlain } from 'node:net';
 import { connect } from 'node:tls';
 import { FIRST_PROBE_ID } from '../../transports/probe.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { askHttp } from './http_bytes.ts';
-import { hello, OTHER, talk } from './peer_bytes.ts';
+import { sendRawHttp } from './http_bytes.ts';
+import { exchangeBytes, FAKE_PEER_ID, hello } from './peer_bytes.ts';
 import { checkRows, type Row } from './rows.ts';
 import { Target } from './target.ts';
 
 const DAY_MS = 86_400_000;
 const REFUSED = 'UNAUTHENTICATED, closed';
 
-const ours = testCertificates();
-const others = testCertificates();
-const { ca, node, client, server, revoked } = ours;
+const trustedCerts = testCertificates();
+const untrustedCerts = testCertificates();
+const { ca, node, client, server, revoked } = trustedCerts;
 const HOSTS = ['127.0.0.1'];
-const nodeWith = (uri: string, more: object = {}): CertificateFiles =>
-  ours.issue(uri.replaceAll(/\W+/g, '-'), { usage: 'node', hosts: HOSTS, uris: [uri], ...more });
-const expired = nodeWith(`kvorum://main/${OTHER}`, { nowMs: Date.now() - 30 * DAY_MS, days: 1 });
+const issueNodeCert = (uri: string, more: object = {}): CertificateFiles =>
+  trustedCerts.issue(uri.replaceAll(/\W+/g, '-'), { usage: 'node', hosts: HOSTS, uris: [uri], ...more });
+const expired = issueNodeCert(`kvorum://main/${FAKE_PEER_ID}`, { nowMs: Date.now() - 30 * DAY_MS, days: 1 });
 
 const CERTIFICATES: readonly Row<CertificateFiles | undefined>[] = [
-  ['the right certificate', nodeWith(`kvorum://main/${OTHER}`), 'welcome, served'],
+  ['the right certificate', issueNodeCert(`kvorum://main/${FAKE_PEER_ID}`), 'welcome, served'],
   ['no certificate', undefined, REFUSED],
-  ['that of another node', nodeWith('kvorum://main/6'), REFUSED],
+  ['that of another node', issueNodeCert('kvorum://main/6'), REFUSED],
   ['that of the node which is asked', node, REFUSED],
-  ['that of a node of another cluster', nodeWith(`kvorum://other/${OTHER}`), REFUSED],
-  ['that of a cluster whose name begins alike', nodeWith(`kvorum://mainland/${OTHER}`), REFUSED],
-  ['that of a node whose id begins alike', nodeWith(`kvorum://main/${OTHER}0`), REFUSED],
+  ['that of a node of another cluster', issueNodeCert(`kvorum://other/${FAKE_PEER_ID}`), REFUSED],
+  ['that of a cluster whose name begins alike', issueNodeCert(`kvorum://mainland/${FAKE_PEER_ID}`), REFUSED],
+  ['that of a node whose id begins alike', issueNodeCert(`kvorum://main/${FAKE_PEER_ID}0`), REFUSED],
   [
     'that of the same node from another authority',
-    others.issue('other', { usage: 'node', hosts: HOSTS, uris: [`kvorum://main/${OTHER}`] }),
+    untrustedCerts.issue('other', { usage: 'node', hosts: HOSTS, uris: [`kvorum://main/${FAKE_PEER_ID}`] }),
     REFUSED,
   ],
   ['that of a user', client, REFUSED],
@@ -49,7 +49,7 @@ test.before(async () => {
     KVORUM_PEER_TLS_CERT_FILE: node.certificate,
     KVORUM_PEER_TLS_KEY_FILE: node.key,
     KVORUM_PEER_TLS_TRUSTED_CA_FILE: ca.certificate,
-    KVORUM_PEER_TLS_CRL_FILE: ours.revocationList,
+    KVORUM_PEER_TLS_CRL_FILE: trustedCerts.revocationList,
   };
   target = await Target.start({ env });
 });
@@ -59,7 +59,7 @@ test('certificates', async () => {
   await checkRows(CERTIFICATES, (shown) => {
     const own = shown && { cert: shown.certificatePem, key: shown.keyPem };
     const socket = connect({ host, port: Number(port), rejectUnauthorized: false, ...own });
-    return talk(socket, hello(target.cluster));
+    return exchangeBytes(socket, hello(target.cluster));
   });
 });
 
@@ -68,25 +68,25 @@ test('the certificate of a user, for a node that is to join', async () => {
   const greeting = hello(target.cluster, { from: FIRST_PROBE_ID + 7 });
   const own = { cert: client.certificatePem, key: client.keyPem };
   await checkRows([['a greeting', greeting, REFUSED]], (bytes) =>
-    talk(connect({ host, port: Number(port), rejectUnauthorized: false, ...own }), bytes),
+    exchangeBytes(connect({ host, port: Number(port), rejectUnauthorized: false, ...own }), bytes),
   );
 });
 
 test('without TLS', async () => {
   const [host, port] = target.peers.split(':');
   await checkRows([['a greeting', hello(target.cluster), REFUSED]], (bytes) =>
-    talk(connectPlain(Number(port), host), bytes),
+    exchangeBytes(connectPlain(Number(port), host), bytes),
   );
   await checkRows([['a request of HTTP', 'GET / HTTP/1.1\r\n\r\n', 'closed']], (bytes) =>
-    askHttp(target.peers, bytes),
+    sendRawHttp(target.peers, bytes),
   );
 });
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
 test.after(async () => {
-  ours.remove();
-  others.remove();
-  await endAll();
+  trustedCerts.remove();
+  untrustedCerts.remove();
+  await killAll();
 });
 test.run();

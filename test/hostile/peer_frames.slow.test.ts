@@ -8,18 +8,18 @@ import {
   FRAME_TIME,
 } from '../../src/wire/peer_codec.ts';
 import { KIND_DATA, KIND_PING } from '../../transports/peer_handshake.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { framed } from '../transports/tcp_lab.ts';
-import { type Greeting, hello as greet, KVPR, OTHER, talk } from './peer_bytes.ts';
+import { exchangeBytes, FAKE_PEER_ID, hello as greet, type HelloFields, PEER_MAGIC } from './peer_bytes.ts';
 import { checkRows, type Row } from './rows.ts';
 import { Target } from './target.ts';
 
 let target: Target;
-const hello = (greeting: Greeting & { readonly cluster?: bigint } = {}): Buffer =>
+const hello = (greeting: HelloFields & { readonly cluster?: bigint } = {}): Buffer =>
   greet(greeting.cluster ?? target.cluster, greeting);
 
-const length = (value: number): Buffer => {
+const lengthPrefix = (value: number): Buffer => {
   const bytes = Buffer.alloc(4);
   bytes.writeUInt32LE(value);
   return bytes;
@@ -32,19 +32,19 @@ const HANDSHAKES: readonly Row<() => Buffer>[] = [
     () => Buffer.from('0e0000000100000000' + '4b56524d' + '0101ff0700', 'hex'),
     'closed',
   ],
-  ['a frame of 4 GiB', () => length(0xffff_ffff), 'closed'],
-  ['a handshake of 513 bytes', () => length(513), 'closed'],
-  ['an empty frame', () => length(0), 'closed'],
+  ['a frame of 4 GiB', () => lengthPrefix(0xffff_ffff), 'closed'],
+  ['a handshake of 513 bytes', () => lengthPrefix(513), 'closed'],
+  ['an empty frame', () => lengthPrefix(0), 'closed'],
   ['a hello of another protocol', () => hello({ magic: Buffer.from('KVRM') }), 'closed'],
   ['a hello with something behind it', () => hello({ more: Buffer.from('x') }), 'closed'],
   [
     'a hello that is cut off',
-    () => framed(Buffer.concat([Uint8Array.of(1), KVPR, Uint8Array.of(1, 2)])),
+    () => framed(Buffer.concat([Uint8Array.of(1), PEER_MAGIC, Uint8Array.of(1, 2)])),
     'closed',
   ],
   [
     'a welcome instead of a hello',
-    () => framed(Buffer.concat([Uint8Array.of(2), KVPR, Buffer.alloc(10)])),
+    () => framed(Buffer.concat([Uint8Array.of(2), PEER_MAGIC, Buffer.alloc(10)])),
     'closed',
   ],
   ['data before the handshake', () => framed(Uint8Array.of(KIND_DATA, FRAME_RAFT, 1, 3)), 'closed'],
@@ -57,15 +57,15 @@ const HANDSHAKES: readonly Row<() => Buffer>[] = [
 ];
 
 const data = (...bytes: number[]): Buffer => framed(Uint8Array.of(KIND_DATA, ...bytes));
-/** Builds a version 1 Raft message from `OTHER` to node 1. */
-const raft = (type: number, ...rest: number[]): Buffer => data(FRAME_RAFT, 1, type, OTHER, 1, ...rest);
+/** Builds a version 1 Raft message from `FAKE_PEER_ID` to node 1. */
+const raft = (type: number, ...rest: number[]): Buffer => data(FRAME_RAFT, 1, type, FAKE_PEER_ID, 1, ...rest);
 const SERVED = 'welcome, served';
 
 const FRAMES: readonly Row<Buffer>[] = [
   ['an unknown kind of frame', framed(Uint8Array.of(99)), 'welcome, closed'],
-  ['an empty frame after the greeting', length(0), 'welcome, closed'],
-  ['a frame of 4 GiB after the greeting', length(0xffff_ffff), 'welcome, closed'],
-  ['a second hello', framed(Uint8Array.of(1, ...KVPR, 1)), 'welcome, closed'],
+  ['an empty frame after the greeting', lengthPrefix(0), 'welcome, closed'],
+  ['a frame of 4 GiB after the greeting', lengthPrefix(0xffff_ffff), 'welcome, closed'],
+  ['a second hello', framed(Uint8Array.of(1, ...PEER_MAGIC, 1)), 'welcome, closed'],
   ['data that holds nothing', data(), SERVED],
   ['data of an unknown kind', data(77, 1, 2), SERVED],
   ['an introduction without an address', data(FRAME_INTRODUCTION, 0), SERVED],
@@ -75,7 +75,7 @@ const FRAMES: readonly Row<Buffer>[] = [
   ['an operation that nodes do not have', data(FRAME_REQUEST, 9, 200, 0), SERVED],
   ['a write that is none', data(FRAME_REQUEST, 9, 1, 0, 0xff), SERVED],
   ['a member that is no JSON', data(FRAME_REQUEST, 9, 4, 0, 0x7b), SERVED],
-  ['a message of Raft in another version', data(FRAME_RAFT, 9, 3, OTHER, 1, 1), SERVED],
+  ['a message of Raft in another version', data(FRAME_RAFT, 9, 3, FAKE_PEER_ID, 1, 1), SERVED],
   ['a message of Raft that does not exist', raft(99, 1), SERVED],
   ['a message of Raft that is cut off', raft(3, 1), SERVED],
   ['a message of Raft in the name of another node', data(FRAME_RAFT, 1, 3, 1, 1, 9, 9, 9, 0), SERVED],
@@ -84,20 +84,20 @@ const FRAMES: readonly Row<Buffer>[] = [
   ['a snapshot without members', raft(11, 1, 9, 9, 9, 0, 0, 0, 0, 0, 0), SERVED],
 ];
 
-function ask(bytes: Uint8Array): Promise<string> {
+function sendBytes(bytes: Uint8Array): Promise<string> {
   const [host, port] = target.peers.split(':');
-  return talk(connect(Number(port), host), bytes);
+  return exchangeBytes(connect(Number(port), host), bytes);
 }
 
 test.before(async () => {
   target = await Target.start();
 });
 
-test('handshakes', () => checkRows(HANDSHAKES, (bytes) => ask(bytes())));
+test('handshakes', () => checkRows(HANDSHAKES, (bytes) => sendBytes(bytes())));
 
 // Rows run sequentially, because a new connection from a peer closes its previous one.
 test('frames', async () => {
-  for (const row of FRAMES) await checkRows([row], (bytes) => ask(Buffer.concat([hello(), bytes])));
+  for (const row of FRAMES) await checkRows([row], (bytes) => sendBytes(Buffer.concat([hello(), bytes])));
 });
 
 test('a thousand strangers leave a few lines in the log', async () => {
@@ -109,10 +109,10 @@ test('a thousand strangers leave a few lines in the log', async () => {
       'CLUSTER_MISMATCH, closed',
     ],
   );
-  await checkRows(rows, (bytes) => ask(bytes()));
+  await checkRows(rows, (bytes) => sendBytes(bytes()));
 });
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
-test.after(endAll);
+test.after(killAll);
 test.run();

@@ -1,14 +1,14 @@
 /**
  * Tests the REST routes and the etcd gateway with malformed or malicious paths, queries, headers and JSON.
  */
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { askHttp, requestOf } from './http_bytes.ts';
+import { buildRequest, sendRawHttp } from './http_bytes.ts';
 import { checkRows, type Row } from './rows.ts';
 import { Target } from './target.ts';
 
 const INVALID = '400 INVALID_ARGUMENT';
-const LARGE = '9'.repeat(400);
+const HUGE_NUMBER = '9'.repeat(400);
 
 const PATHS: readonly Row<string>[] = [
   ['a percent sign and nothing behind it', 'GET /v1/kv/%', '400'],
@@ -42,7 +42,7 @@ const QUERIES: readonly Row<string>[] = [
   ['a prefix and a start', 'GET /v1/kv?prefix=a&start=b', INVALID],
   ['a limit that is a word', 'GET /v1/kv?limit=all', INVALID],
   ['a limit below 0', 'GET /v1/kv?limit=-1', INVALID],
-  ['a limit of 400 digits', `GET /v1/kv?limit=${LARGE}`, INVALID],
+  ['a limit of 400 digits', `GET /v1/kv?limit=${HUGE_NUMBER}`, INVALID],
   ['a level that does not exist', 'GET /v1/kv/a?level=strong', INVALID],
   ['a revision to come', 'GET /v1/kv/a?revision=9999', '400 FUTURE_REVISION'],
   ['a date that is none', 'GET /v1/kv/a?at=yesterday', INVALID],
@@ -71,13 +71,16 @@ const CONDITIONS: readonly Row<readonly string[]>[] = [
   ['a write key that counts from 0', ['Idempotency-Key: 77.0'], INVALID],
 ];
 
-type Sent = readonly [head: string, body: string];
-const txn = (body: string): Sent => ['POST /v1/txn', body];
-const batch = (...operations: string[]): Sent => ['POST /v1/batch', `{"operations": [${operations.join()}]}`];
+type TestRequest = readonly [head: string, body: string];
+const txn = (body: string): TestRequest => ['POST /v1/txn', body];
+const batch = (...operations: string[]): TestRequest => [
+  'POST /v1/batch',
+  `{"operations": [${operations.join()}]}`,
+];
 const PUT = '{"type": "put", "key": "n", "value": "1"}';
 const nested = (levels: number): string => `${'['.repeat(levels)}${']'.repeat(levels)}`;
 
-const BODIES: readonly Row<Sent>[] = [
+const BODIES: readonly Row<TestRequest>[] = [
   ['no body', txn(''), '400'],
   ['a body that is no JSON', txn('then: put'), '400'],
   ['JSON that is cut off', txn('{"then": [{"type": "pu'), '400'],
@@ -139,7 +142,7 @@ const BODIES: readonly Row<Sent>[] = [
   ],
 ];
 
-const GATEWAY: readonly Row<Sent>[] = [
+const GATEWAY: readonly Row<TestRequest>[] = [
   ['a body that is no JSON', ['POST /v3/kv/put', 'key=a'], '400'],
   ['a list', ['POST /v3/kv/put', '[{"key": "bg=="}]'], '400'],
   ['a key that is no base64', ['POST /v3/kv/put', '{"key": "n!"}'], '400'],
@@ -147,7 +150,7 @@ const GATEWAY: readonly Row<Sent>[] = [
   ['a key that is a number', ['POST /v3/kv/put', '{"key": 7}'], '400'],
   ['no key', ['POST /v3/kv/put', '{}'], '400'],
   ['a lease that is a word', ['POST /v3/kv/put', '{"key": "bg==", "lease": "mine"}'], '400'],
-  ['a lease of 400 digits', ['POST /v3/kv/put', `{"key": "bg==", "lease": ${LARGE}}`], '400'],
+  ['a lease of 400 digits', ['POST /v3/kv/put', `{"key": "bg==", "lease": ${HUGE_NUMBER}}`], '400'],
   ['an order that does not exist', ['POST /v3/kv/range', '{"key": "YQ==", "sort_order": "SIDEWAYS"}'], '400'],
   [
     'transactions within each other, 500 deep',
@@ -159,19 +162,19 @@ const GATEWAY: readonly Row<Sent>[] = [
   ['a call with GET', ['GET /v3/kv/range', ''], '405'],
 ];
 
-const FOREIGN = 'Origin: https://evil.example';
+const FOREIGN_ORIGIN = 'Origin: https://evil.example';
 const BROWSER = 'User-Agent: Mozilla/5.0 (X11)';
 const WRITE = 'PUT /v1/kv/page';
-const PAGES: readonly Row<readonly [head: string, ...fields: string[]]>[] = [
-  ['a page of somebody else', [WRITE, FOREIGN], '403'],
+const BROWSER_REQUESTS: readonly Row<readonly [head: string, ...fields: string[]]>[] = [
+  ['a page of somebody else', [WRITE, FOREIGN_ORIGIN], '403'],
   [
     'its form, which browsers send without asking',
-    ['POST /v1/batch', FOREIGN, 'Content-Type: text/plain'],
+    ['POST /v1/batch', FOREIGN_ORIGIN, 'Content-Type: text/plain'],
     '403',
   ],
   [
     'its question whether it may',
-    ['OPTIONS /v1/kv/page', FOREIGN, 'Access-Control-Request-Method: PUT'],
+    ['OPTIONS /v1/kv/page', FOREIGN_ORIGIN, 'Access-Control-Request-Method: PUT'],
     '403',
   ],
   ['a page without an origin', [WRITE, 'Origin: null'], '403'],
@@ -192,27 +195,28 @@ const PAGES: readonly Row<readonly [head: string, ...fields: string[]]>[] = [
   ['the same with a dot behind it', ['GET /v1/kv/a', 'Host: evil.example.:7400', BROWSER], '403'],
   ['a name that begins with an address', ['GET /v1/kv/a', 'Host: 127.0.0.1.evil.example', BROWSER], '403'],
   ['a name that ends like localhost', ['GET /v1/kv/a', 'Host: evillocalhost', BROWSER], '403'],
-  ['a call of etcd from a page', ['POST /v3/kv/put', FOREIGN], '403'],
-  ['metrics for a page', ['GET /metrics', FOREIGN], '403'],
+  ['a call of etcd from a page', ['POST /v3/kv/put', FOREIGN_ORIGIN], '403'],
+  ['metrics for a page', ['GET /metrics', FOREIGN_ORIGIN], '403'],
 ];
 
 let target: Target;
-const ask = (head: string, more?: Parameters<typeof requestOf>[2]): Promise<string> =>
-  askHttp(target.clients, requestOf(target.clients, head, more));
+const sendRequest = (head: string, more?: Parameters<typeof buildRequest>[2]): Promise<string> =>
+  sendRawHttp(target.clients, buildRequest(target.clients, head, more));
 
 test.before(async () => {
   target = await Target.start();
 });
 
-test('paths', () => checkRows(PATHS, (head) => ask(head)));
-test('queries', () => checkRows(QUERIES, (head) => ask(head)));
+test('paths', () => checkRows(PATHS, (head) => sendRequest(head)));
+test('queries', () => checkRows(QUERIES, (head) => sendRequest(head)));
 test('conditions and write keys', () =>
-  checkRows(CONDITIONS, (fields) => ask('PUT /v1/kv/a', { fields, body: 'x' })));
-test('JSON of the REST routes', () => checkRows(BODIES, ([head, body]) => ask(head, { body })));
-test('JSON for clients of etcd', () => checkRows(GATEWAY, ([head, body]) => ask(head, { body })));
-test('web pages', () => checkRows(PAGES, ([head, ...fields]) => ask(head, { fields, body: '{}' })));
+  checkRows(CONDITIONS, (fields) => sendRequest('PUT /v1/kv/a', { fields, body: 'x' })));
+test('JSON of the REST routes', () => checkRows(BODIES, ([head, body]) => sendRequest(head, { body })));
+test('JSON for clients of etcd', () => checkRows(GATEWAY, ([head, body]) => sendRequest(head, { body })));
+test('web pages', () =>
+  checkRows(BROWSER_REQUESTS, ([head, ...fields]) => sendRequest(head, { fields, body: '{}' })));
 
 test('nobody else is harmed', () => target.checkUnharmed());
 
-test.after(endAll);
+test.after(killAll);
 test.run();

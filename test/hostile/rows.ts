@@ -4,9 +4,9 @@ import { SECRET } from './target.ts';
 
 export type Row<Input> = readonly [name: string, input: Input, expected: string];
 
-const AT_ONCE = 8;
+const CONCURRENCY = 8;
 /** Exceeds every node timeout that a row waits for. */
-const LIMIT_MS = 15_000;
+const ROW_TIMEOUT_MS = 15_000;
 
 /** Sends all rows, several at a time, and checks the responses. Reports all mismatches together. */
 export async function checkRows<Input>(
@@ -19,18 +19,18 @@ export async function checkRows<Input>(
   const work = async (): Promise<void> => {
     for (let row = waiting.shift(); row !== undefined; row = waiting.shift()) {
       const [name, input, expected] = row;
-      const answer = await within(ask(input, expected));
+      const answer = await withTimeout(ask(input, expected));
       if (answer !== expected) wrong.push(`${name}: ${answer}, expected: ${expected}`);
     }
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, work));
+  await Promise.all(Array.from({ length: CONCURRENCY }, work));
   assert.is(wrong.join('\n'), '');
 }
 
-async function within(answer: Promise<string>): Promise<string> {
+async function withTimeout(answer: Promise<string>): Promise<string> {
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<string>((resolve) => {
-    timer = setTimeout(resolve, LIMIT_MS, `nothing within ${LIMIT_MS} ms`);
+    timer = setTimeout(resolve, ROW_TIMEOUT_MS, `nothing within ${ROW_TIMEOUT_MS} ms`);
   });
   try {
     return await Promise.race([answer, late]);
@@ -40,6 +40,6 @@ async function within(answer: Promise<string>): Promise<string> {
 }
 
 /** Returns the response unchanged, or a failure message if it echoes the secret from the request. */
-export function withoutSecret(answer: string): string {
+export function flagLeakedSecret(answer: string): string {
   return answer.includes(SECRET) ? `the answer repeats a secret: ${answer}` : answer;
 }

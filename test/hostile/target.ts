@@ -15,7 +15,7 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { Command, temporaryDirectory } from '../end_to_end/processes.ts';
 import { eventually } from '../waiting.ts';
-import { ask, type TlsClient } from './whole_request.ts';
+import { sendHttp, type TlsClient } from './whole_request.ts';
 
 /** Marker contained in every test password, token and value that must not appear in logs or responses. */
 export const SECRET = 'sesame7431';
@@ -32,8 +32,8 @@ const MAX_LOG_BYTES = 64 * 1024;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
 const CONTROL_CHARACTERS = /[\u0000-\u0009\u000b-\u001f\u007f-\u009f\u2028\u2029]/;
 /** The ESTABLISHED and CLOSE_WAIT states in /proc/net/tcp. */
-const HELD_STATES: ReadonlySet<string> = new Set(['01', '08']);
-const WITNESSES: readonly (readonly [string, string])[] = [
+const OPEN_TCP_STATES: ReadonlySet<string> = new Set(['01', '08']);
+const CANARY_ENTRIES: readonly (readonly [string, string])[] = [
   ['a', 'first'],
   ['witness/1', 'one'],
   ['witness/2', 'two'],
@@ -77,8 +77,8 @@ export class Target {
     const listen = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--durability', 'os'];
     const command = new Command(['serve', '--data', data, ...listen, ...args], { env });
     const target = new Target(command, JSON.parse(await command.line(/"event":"listening"/)), tls);
-    for (const [key, value] of WITNESSES) await target.#put(key, value);
-    if (rights) await target.#enforceRights();
+    for (const [key, value] of CANARY_ENTRIES) await target.#put(key, value);
+    if (rights) await target.#enableAuth();
     target.#memoryBytes = (await target.#metrics()).get('kvorum_resident_memory_bytes') ?? 0;
     return target;
   }
@@ -96,7 +96,7 @@ export class Target {
     const found: readonly Readonly<Record<string, string>>[] = JSON.parse(await this.#get('kv')).entries;
     assert.equal(
       found.map(({ key, value }) => [key, value]),
-      WITNESSES,
+      CANARY_ENTRIES,
       'the store holds what it held before',
     );
     await this.#put('after', 'all');
@@ -118,7 +118,7 @@ export class Target {
     checkLog(stderr);
   }
 
-  async #enforceRights(): Promise<void> {
+  async #enableAuth(): Promise<void> {
     const { user, password } = ROOT;
     const store = await connect({ endpoints: [this.clients] });
     await store.auth.addUser(user, password);
@@ -131,19 +131,22 @@ export class Target {
 
   async #put(key: string, body: string): Promise<void> {
     const sent = { method: 'PUT', body, headers: this.#authorization, tls: this.#tls };
-    const { status, text } = await ask(this.clients, `/v1/kv/${key}`, sent);
+    const { status, text } = await sendHttp(this.clients, `/v1/kv/${key}`, sent);
     assert.is(status, 200, text);
   }
 
   async #get(path: string): Promise<string> {
     const sent = { headers: this.#authorization, tls: this.#tls };
-    const { status, text } = await ask(this.clients, `/v1/${path}`, sent);
+    const { status, text } = await sendHttp(this.clients, `/v1/${path}`, sent);
     assert.is(status, 200, text);
     return text;
   }
 
   async #metrics(): Promise<Map<string, number>> {
-    const { text } = await ask(this.clients, '/metrics', { headers: this.#authorization, tls: this.#tls });
+    const { text } = await sendHttp(this.clients, '/metrics', {
+      headers: this.#authorization,
+      tls: this.#tls,
+    });
     const lines = text.split('\n').filter((line) => line !== '' && !line.startsWith('#'));
     return new Map(lines.map((line) => [line.replace(/ \S+$/, ''), Number(/\S+$/.exec(line)?.[0])]));
   }
@@ -155,7 +158,7 @@ export class Target {
     const rows = readFileSync('/proc/net/tcp', 'latin1').split('\n').slice(1);
     return rows.filter((row) => {
       const [, local = '', , state = ''] = row.trim().split(/\s+/);
-      return ports.includes(Number.parseInt(local.slice(-4), 16)) && HELD_STATES.has(state);
+      return ports.includes(Number.parseInt(local.slice(-4), 16)) && OPEN_TCP_STATES.has(state);
     }).length;
   }
 }

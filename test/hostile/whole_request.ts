@@ -7,7 +7,7 @@ export interface TlsClient extends SecureContextOptions {
   readonly maxVersion?: SecureVersion;
 }
 
-export interface Sent {
+export interface HttpRequest {
   readonly method?: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string | undefined;
@@ -15,12 +15,16 @@ export interface Sent {
   readonly tls?: TlsClient | undefined;
 }
 
-export interface Answered {
+export interface HttpResponse {
   readonly status: number;
   readonly text: string;
 }
 
-export function ask(address: string, path: string, { body, tls, ...more }: Sent = {}): Promise<Answered> {
+export function sendHttp(
+  address: string,
+  path: string,
+  { body, tls, ...more }: HttpRequest = {},
+): Promise<HttpResponse> {
   const [host, port] = address.split(':');
   const options: RequestOptions = { host, port, path, agent: false, ...more };
   return new Promise((resolve, reject) => {

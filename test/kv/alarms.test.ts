@@ -11,7 +11,7 @@ import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { compare, key, NO_ID, put, range, remove, Store, touch, txn, write } from './commands.ts';
 
-const FULL: Alarm = { type: 'nospace', member: 2, byNode: false };
+const NO_SPACE_ALARM: Alarm = { type: 'nospace', member: 2, byNode: false };
 const CORRUPT: Alarm = { type: 'corrupt', member: 0, byNode: false };
 
 function raise(alarm: Alarm): Command {
@@ -23,7 +23,7 @@ function clear(alarm: Alarm): Command {
 function outcome(result: CommandResult): string {
   return result.type === 'failed' ? result.code : result.type;
 }
-function concerned(result: CommandResult): readonly Alarm[] {
+function affectedAlarms(result: CommandResult): readonly Alarm[] {
   assert.is(result.type, 'alarms');
   return result.type === 'alarms' ? result.alarms : [];
 }
@@ -54,9 +54,9 @@ const COMMANDS: readonly (readonly [string, Command, string, string])[] = [
 for (const [what, command, whenFull, whenCorrupt] of COMMANDS) {
   test(`${what}: under NOSPACE ${whenFull}, under CORRUPT ${whenCorrupt}`, () => {
     for (const [alarms, expected] of [
-      [[FULL], whenFull],
+      [[NO_SPACE_ALARM], whenFull],
       [[CORRUPT], whenCorrupt],
-      [[FULL, CORRUPT], whenCorrupt === 'ALARM_CORRUPT' ? whenCorrupt : whenFull],
+      [[NO_SPACE_ALARM, CORRUPT], whenCorrupt === 'ALARM_CORRUPT' ? whenCorrupt : whenFull],
     ] as const) {
       const store = new Store();
       store.run(write(put('a', '0')));
@@ -77,31 +77,31 @@ for (const [what, command, whenFull, whenCorrupt] of COMMANDS) {
 
 test('raised twice it is there once; cleared twice the second time finds nothing', () => {
   const { run, machine } = bound(new Store());
-  assert.equal(concerned(run(raise(FULL))), [FULL]);
-  assert.equal(concerned(run(raise(FULL))), [FULL]);
+  assert.equal(affectedAlarms(run(raise(NO_SPACE_ALARM))), [NO_SPACE_ALARM]);
+  assert.equal(affectedAlarms(run(raise(NO_SPACE_ALARM))), [NO_SPACE_ALARM]);
   run(raise(CORRUPT));
-  run(raise({ ...FULL, member: 1 }));
-  assert.equal(machine.alarms.list, [{ ...FULL, member: 1 }, FULL, CORRUPT]);
-  assert.equal(concerned(run(clear({ ...FULL, member: 9 }))), []);
-  assert.equal(concerned(run(clear(FULL))), [FULL]);
-  assert.equal(concerned(run(clear(FULL))), []);
+  run(raise({ ...NO_SPACE_ALARM, member: 1 }));
+  assert.equal(machine.alarms.list, [{ ...NO_SPACE_ALARM, member: 1 }, NO_SPACE_ALARM, CORRUPT]);
+  assert.equal(affectedAlarms(run(clear({ ...NO_SPACE_ALARM, member: 9 }))), []);
+  assert.equal(affectedAlarms(run(clear(NO_SPACE_ALARM))), [NO_SPACE_ALARM]);
+  assert.equal(affectedAlarms(run(clear(NO_SPACE_ALARM))), []);
 });
 
 test('a node takes back what it has raised itself, and nothing else', () => {
   const { run, machine } = bound(new Store());
-  const own = { ...FULL, byNode: true };
+  const own = { ...NO_SPACE_ALARM, byNode: true };
   run(raise(own));
   assert.is(outcome(run(write(put('a', '')))), 'NO_SPACE', 'this one passes by itself');
-  assert.equal(concerned(run(clear(own))), [own]);
+  assert.equal(affectedAlarms(run(clear(own))), [own]);
   run(raise(own));
-  assert.equal(concerned(run(raise(FULL))), [FULL], 'somebody insists');
+  assert.equal(affectedAlarms(run(raise(NO_SPACE_ALARM))), [NO_SPACE_ALARM], 'somebody insists');
   assert.is(outcome(run(write(put('a', '')))), 'ALARM_NO_SPACE');
-  assert.equal(concerned(run(raise(own))), [FULL]);
-  assert.equal(concerned(run(clear(own))), []);
-  assert.equal(machine.alarms.list, [FULL]);
-  run(clear(FULL));
+  assert.equal(affectedAlarms(run(raise(own))), [NO_SPACE_ALARM]);
+  assert.equal(affectedAlarms(run(clear(own))), []);
+  assert.equal(machine.alarms.list, [NO_SPACE_ALARM]);
+  run(clear(NO_SPACE_ALARM));
   run(raise(own));
-  assert.equal(concerned(run(clear(FULL))), [own], 'whoever asks may clear it');
+  assert.equal(affectedAlarms(run(clear(NO_SPACE_ALARM))), [own], 'whoever asks may clear it');
   assert.is(outcome(run(write(put('a', '')))), 'put');
 });
 
@@ -111,17 +111,18 @@ test('known failure 22: a retry of a write that was applied before the alarm get
   const first = write(put('a', '1'), { session: 1, sequence: 1, acknowledgedBelow: 1 });
   const second = write(put('a', '2'), { session: 1, sequence: 2, acknowledgedBelow: 1 });
   const applied = store.run(first);
-  store.run(raise(FULL));
+  store.run(raise(NO_SPACE_ALARM));
   assert.equal(store.run(first), applied);
   assert.is(outcome(store.run(second)), 'ALARM_NO_SPACE');
-  store.run(clear(FULL));
+  store.run(clear(NO_SPACE_ALARM));
   assert.is(outcome(store.run(second)), 'ALARM_NO_SPACE');
   assert.equal(store.get('a'), ['a', '1', 2, 2, 1]);
 });
 
 test('alarms are part of the state', () => {
   const store = new Store();
-  for (const alarm of [CORRUPT, FULL, { ...FULL, member: 1, byNode: true }]) store.run(raise(alarm));
+  for (const alarm of [CORRUPT, NO_SPACE_ALARM, { ...NO_SPACE_ALARM, member: 1, byNode: true }])
+    store.run(raise(alarm));
   const other = new Store();
   other.machine.restore(decodeState(encodeState(store.machine.captureState())));
   assert.equal(other.machine.alarms.list, store.machine.alarms.list);
@@ -132,10 +133,10 @@ test('alarms are part of the state', () => {
 
 test('there is room for so many', () => {
   const store = new Store();
-  for (let member = 1; member <= MAX_ALARMS; member++) store.run(raise({ ...FULL, member }));
+  for (let member = 1; member <= MAX_ALARMS; member++) store.run(raise({ ...NO_SPACE_ALARM, member }));
   assert.is(outcome(store.run(raise(CORRUPT))), 'OVERLOADED');
-  assert.is(outcome(store.run(raise({ ...FULL, member: 7 }))), 'alarms');
-  store.run(clear({ ...FULL, member: 8 }));
+  assert.is(outcome(store.run(raise({ ...NO_SPACE_ALARM, member: 7 }))), 'alarms');
+  store.run(clear({ ...NO_SPACE_ALARM, member: 8 }));
   assert.is(outcome(store.run(raise(CORRUPT))), 'alarms');
 });
 

@@ -17,15 +17,15 @@ import { LIMITS, NO_ID } from './commands.ts';
 
 // A small key space makes range bounds coincide often.
 const shortKey = fc.uint8Array({ min: 0, max: 2, maxLength: 3 }).map((tail) => Uint8Array.of(1, ...tail));
-const someEnd = fc.option(fc.oneof(shortKey, fc.constant(Uint8Array.of(2))), { nil: undefined });
+const optionalEnd = fc.option(fc.oneof(shortKey, fc.constant(Uint8Array.of(2))), { nil: undefined });
 const grant: fc.Arbitrary<Grant> = fc.record({
   kind: fc.constantFrom('read', 'write', 'readwrite'),
   key: shortKey,
-  end: someEnd,
+  end: optionalEnd,
 });
-const request = fc.record({ key: shortKey, end: someEnd });
+const request = fc.record({ key: shortKey, end: optionalEnd });
 
-function holds(grant: { key: Uint8Array; end: Uint8Array | undefined }, key: Uint8Array): boolean {
+function containsKey(grant: { key: Uint8Array; end: Uint8Array | undefined }, key: Uint8Array): boolean {
   if (grant.end === undefined) return compareKeys(grant.key, key) === 0;
   return compareKeys(grant.key, key) <= 0 && compareKeys(key, grant.end) < 0;
 }
@@ -34,14 +34,14 @@ function holds(grant: { key: Uint8Array; end: Uint8Array | undefined }, key: Uin
  * Returns whether the grants cover a range. A gap can open only where a grant ends: at its end key, or just
  * after its single key.
  */
-function covered(
+function isCovered(
   grants: readonly { key: Uint8Array; end: Uint8Array | undefined }[],
   { key, end }: { key: Uint8Array; end: Uint8Array | undefined },
 ): boolean {
-  if (end === undefined) return grants.some((one) => holds(one, key));
+  if (end === undefined) return grants.some((one) => containsKey(one, key));
   const places = [key, ...grants.map((one) => one.end ?? Uint8Array.of(...one.key, 0))];
   const within = places.filter((place) => compareKeys(key, place) <= 0 && compareKeys(place, end) < 0);
-  return within.length > 0 && within.every((place) => grants.some((one) => holds(one, place)));
+  return within.length > 0 && within.every((place) => grants.some((one) => containsKey(one, place)));
 }
 
 test('a request is covered exactly when every place of it lies in some grant', () => {
@@ -50,7 +50,7 @@ test('a request is covered exactly when every place of it lies in some grant', (
     fc.property(fc.array(grant, { maxLength: 8 }), request, (grants, one) => {
       const set = new RangeSet(grants);
       const answer = one.end === undefined ? set.coversKey(one.key) : set.coversRange(one.key, one.end);
-      assert.is(answer, covered(grants, one));
+      assert.is(answer, isCovered(grants, one));
       if (answer && one.end !== undefined) ranges++;
     }),
     { numRuns: 3_000 },
@@ -70,9 +70,9 @@ const step: fc.Arbitrary<Exclude<Operation, TxnOp>> = fc.oneof(
     ignoreValue: fc.boolean(),
     ignoreLease: fc.boolean(),
   }),
-  fc.record({ type: fc.constant('delete' as const), key: shortKey, end: someEnd, prevKv: fc.boolean() }),
+  fc.record({ type: fc.constant('delete' as const), key: shortKey, end: optionalEnd, prevKv: fc.boolean() }),
   fc.record({ type: fc.constant('touch' as const), key: shortKey, ttlMs: fc.constant(1) }),
-  fc.record({ key: shortKey, end: someEnd, countOnly: fc.boolean() }).map(
+  fc.record({ key: shortKey, end: optionalEnd, countOnly: fc.boolean() }).map(
     (keys): RangeOp => ({
       type: 'range',
       revision: 0,
@@ -107,14 +107,14 @@ const command: fc.Arbitrary<PlainCommand> = fc.record({
 });
 
 /** Computes a transaction's read and write sets, independently of the production code. */
-function touched(one: PlainCommand | TxnOp, leased: readonly Uint8Array[]) {
+function accessedRanges(one: PlainCommand | TxnOp, leased: readonly Uint8Array[]) {
   const reads: { key: Uint8Array; end: Uint8Array | undefined }[] = [];
   const writes: { key: Uint8Array; end: Uint8Array | undefined }[] = [];
   if (one.type !== 'txn') throw new Error('transactions only');
   for (const { key, end } of one.compares) reads.push({ key, end });
   for (const step of [...one.success, ...one.failure]) {
     if (step.type === 'txn') {
-      const inner = touched(step, leased);
+      const inner = accessedRanges(step, leased);
       reads.push(...inner.reads);
       writes.push(...inner.writes);
       continue;
@@ -143,16 +143,16 @@ test('a transaction is allowed exactly when each key that it could read or write
         auth.apply({ type: 'userGrantRole', user: 'u', role: 'r' }, limits);
         for (const given of grants) auth.apply({ type: 'roleGrant', role: 'r', grant: given }, limits);
         const held = auth.role('r')?.grants ?? [];
-        const { reads, writes } = touched(one, leased);
+        const { reads, writes } = accessedRanges(one, leased);
         const may =
           reads.every((keys) =>
-            covered(
+            isCovered(
               held.filter(({ kind }) => kind !== 'write'),
               keys,
             ),
           ) &&
           writes.every((keys) =>
-            covered(
+            isCovered(
               held.filter(({ kind }) => kind !== 'read'),
               keys,
             ),

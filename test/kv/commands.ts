@@ -113,7 +113,7 @@ export function asTxn(result: CommandResult): TxnResult {
 }
 
 /** Returns the fields of a record that tests compare. */
-export function shown(record: StoredRecord | undefined): unknown {
+export function summarizeRecord(record: StoredRecord | undefined): unknown {
   if (record === undefined) return undefined;
   const { createRevision, modRevision, version } = record;
   return [keyName(record.key), text(record.value), createRevision, modRevision, version];
@@ -150,6 +150,6 @@ export class Store {
 
   get(name: string): unknown {
     const record = this.engine.latest(key(name));
-    return record === undefined || record.flags !== 0 ? undefined : shown(record);
+    return record === undefined || record.flags !== 0 ? undefined : summarizeRecord(record);
   }
 }

@@ -28,7 +28,10 @@ const putOp = fc
   .tuple(name, fc.constantFrom('', 'x', 'y'), fc.boolean(), fc.constantFrom(false, false, false, true))
   .map(([n, value, prevKv, ignoreValue]) => put(n, ignoreValue ? '' : value, { prevKv, ignoreValue }));
 const deleteOp = fc.tuple(name, end, fc.boolean()).map(([n, e, prevKv]) => remove(n, e, prevKv));
-const bound = fc.oneof({ weight: 4, arbitrary: fc.constant(0) }, { weight: 1, arbitrary: fc.nat(40) });
+const revisionBound = fc.oneof(
+  { weight: 4, arbitrary: fc.constant(0) },
+  { weight: 1, arbitrary: fc.nat(40) },
+);
 const rangeOp = fc
   .record({
     revision: fc.oneof({ weight: 4, arbitrary: fc.constant(0) }, { weight: 1, arbitrary: fc.nat(60) }),
@@ -37,10 +40,10 @@ const rangeOp = fc
     sortOrder: fc.constantFrom('none', 'ascend', 'descend'),
     keysOnly: fc.boolean(),
     countOnly: fc.constantFrom(false, false, true),
-    minModRevision: bound,
-    maxModRevision: bound,
-    minCreateRevision: bound,
-    maxCreateRevision: bound,
+    minModRevision: revisionBound,
+    maxModRevision: revisionBound,
+    minCreateRevision: revisionBound,
+    maxCreateRevision: revisionBound,
   })
   .chain((more) => fc.tuple(name, end).map(([n, e]) => range(n, e, { ...more, counted: true })));
 const relation = fc.constantFrom('=', '!=', '<', '>');
@@ -129,10 +132,10 @@ interface Kv {
   mod_revision: string;
   version: string;
 }
-interface Answer {
+interface EtcdResponse {
   header?: { revision?: string };
   succeeded?: boolean;
-  responses?: Record<string, Answer>[];
+  responses?: Record<string, EtcdResponse>[];
   kvs?: Kv[];
   prev_kv?: Kv;
   prev_kvs?: Kv[];
@@ -146,10 +149,10 @@ const kvText = (kv: Kv): string =>
 const recordText = (one: StoredRecord): string =>
   `${keyName(one.key)}=${text(one.value)}@${one.createRevision}/${one.modRevision}/${one.version}`;
 
-function etcdText(answer: Answer): string {
+function etcdText(answer: EtcdResponse): string {
   if (answer.error !== undefined) return answer.error;
   const results = (answer.responses ?? []).map((response) => {
-    const [[kind, one]] = Object.entries(response) as [[string, Answer]];
+    const [[kind, one]] = Object.entries(response) as [[string, EtcdResponse]];
     const at = one.header?.revision;
     if (kind === 'response_txn') return `(${etcdText(one)})`;
     if (kind === 'response_put') return `put ${one.prev_kv ? kvText(one.prev_kv) : ''} at ${at}`;
@@ -211,9 +214,9 @@ test('random transactions get the same answers from the state machine and from e
     { stdio: 'ignore' },
   );
   const exited = new Promise((resolve) => etcd.once('exit', resolve));
-  const post = async (body: object): Promise<Answer> => {
+  const post = async (body: object): Promise<EtcdResponse> => {
     const response = await fetch(`${client}/v3/kv/txn`, { method: 'POST', body: JSON.stringify(body) });
-    return (await response.json()) as Answer;
+    return (await response.json()) as EtcdResponse;
   };
   try {
     for (let tries = 0; ; tries++) {

@@ -17,7 +17,7 @@ function revoke(store: Store, lease: bigint): CommandResult {
   return store.run({ type: 'leaseRevoke', id: NO_ID, lease });
 }
 /** Returns the keys that the lease index lists for a lease. */
-function attached(store: Store, lease: bigint): string[] {
+function attachedKeys(store: Store, lease: bigint): string[] {
   const rows = store.engine.range(leaseRows(lease), store.machine.revision, false, 100);
   return rows.map((row) => keyName(keyOfLeaseRow(row.key)!));
 }
@@ -56,16 +56,16 @@ test('a put moves its key to the lease that it names, or to none; a key that is 
   grant(store, 2n, 1_000);
   store.run(write(put('a', 'x', { lease: 1n })));
   store.run(txn([put('b', 'x', { lease: 1n }), put('c', 'x', { lease: 2n })]));
-  assert.equal(attached(store, 1n), ['a', 'b']);
+  assert.equal(attachedKeys(store, 1n), ['a', 'b']);
   store.run(write(put('a', 'y', { lease: 2n })));
   store.run(write(touch('c', 50)));
   store.run(write(put('b', 'y')));
-  assert.equal(attached(store, 1n), []);
-  assert.equal(attached(store, 2n), ['a', 'c']);
+  assert.equal(attachedKeys(store, 1n), []);
+  assert.equal(attachedKeys(store, 2n), ['a', 'c']);
   store.run(write(remove('a')));
   store.timeMs += 50;
   store.run({ type: 'expire', keys: [key('c')] });
-  assert.equal(attached(store, 2n), []);
+  assert.equal(attachedKeys(store, 2n), []);
   assert.is(store.machine.leases.get(2n)!.keys, 0);
 });
 
@@ -155,7 +155,7 @@ test('a record from before there were leases can be touched and removed', () => 
   store.engine.put(key('old'), key('v'), store.machine.revision, 2, 1, 0, 0, 44n, 0);
   store.run(write(touch('old', 500)));
   assert.is(store.engine.latest(key('old'))!.lease, 0n);
-  assert.equal(attached(store, 44n), []);
+  assert.equal(attachedKeys(store, 44n), []);
 });
 
 test('rows of a lease lie together, apart from those of every other', () => {

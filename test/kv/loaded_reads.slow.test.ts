@@ -8,15 +8,15 @@ import * as assert from 'uvu/assert';
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
-import { ColdTree, LateTree } from '../storage/late_tree.ts';
+import { AsyncTree, ColdTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
 import { code, key, LIMITS, NO_ID, put, remove, touch, txn, write } from './commands.ts';
 import { PlainEngine } from './plain_engine.ts';
 import { anyCommand, NAMES } from './random_commands.ts';
-import { BIG, engineOn, MIB, name, Replica, tablesTree } from './replicas.ts';
+import { createEngine, HIGH_LIMITS, MIB, name, Replica, tablesTree } from './replicas.ts';
 
 /** Limits low enough for random commands to reach. */
-const TIGHT = {
+const TIGHT_LIMITS = {
   ...LIMITS,
   maxDeleteRangeKeys: 1,
   maxCommandBytes: 200,
@@ -34,14 +34,16 @@ test('results and state are the same, whatever the memory holds and whatever the
   let refused = 0;
   const propertyOf = (roomy: boolean) =>
     fc.asyncProperty(fc.array(entry, { minLength: 12, maxLength: 30 }), async (entries) => {
-      const limits = roomy ? { ...TIGHT, maxDeleteRangeKeys: 1_000, maxCommandBytes: 100_000 } : TIGHT;
+      const limits = roomy
+        ? { ...TIGHT_LIMITS, maxDeleteRangeKeys: 1_000, maxCommandBytes: 100_000 }
+        : TIGHT_LIMITS;
       const replicas = [
         new Replica(new PlainEngine(), limits),
-        new Replica(engineOn(await tablesTree()), limits),
-        new Replica(engineOn(new LateTree(await tablesTree())), limits),
-        new Replica(engineOn(new ColdTree(await tablesTree()), 1), limits),
-        new Replica(engineOn(new ColdTree(await tablesTree()), 2_000), limits),
-        new Replica(engineOn(new ColdTree(await tablesTree())), limits),
+        new Replica(createEngine(await tablesTree()), limits),
+        new Replica(createEngine(new AsyncTree(await tablesTree())), limits),
+        new Replica(createEngine(new ColdTree(await tablesTree()), 1), limits),
+        new Replica(createEngine(new ColdTree(await tablesTree()), 2_000), limits),
+        new Replica(createEngine(new ColdTree(await tablesTree())), limits),
       ];
       // One replica has an event listener that requests previous values.
       replicas[4]!.machine.writer.onEvents = () => undefined;
@@ -73,9 +75,9 @@ test('results and state are the same, whatever the memory holds and whatever the
 });
 
 test('what the commands of an entry may write beyond what they carry is bounded, the same for all that come in it', () => {
-  const machine = new StateMachine({ engine: new PlainEngine(), limits: BIG });
+  const machine = new StateMachine({ engine: new PlainEngine(), limits: HIGH_LIMITS });
   const at = (index: number, command: Command): CommandResult =>
-    machine.apply({ index, term: 1, timeMs: 1_000, limits: BIG }, command);
+    machine.apply({ index, term: 1, timeMs: 1_000, limits: HIGH_LIMITS }, command);
   for (let n = 0; n < 300; n++) at(1, write(put(name(n), '', { value: new Uint8Array(MIB) })));
   const touches = (from: number, to: number): Command =>
     txn(Array.from({ length: to - from }, (_, n) => touch(name(from + n), 0)));
@@ -92,7 +94,7 @@ test('what the commands of an entry may write beyond what they carry is bounded,
 });
 
 test('the keys of a lease go in one entry, if need be in a later one than asked for', () => {
-  const limits = { ...BIG, maxLeaseKeys: 2_500, maxCommandBytes: 64 * MIB };
+  const limits = { ...HIGH_LIMITS, maxLeaseKeys: 2_500, maxCommandBytes: 64 * MIB };
   const machine = new StateMachine({ engine: new PlainEngine(), limits });
   const at = (index: number, command: Command, timeMs = 1_000): CommandResult =>
     machine.apply({ index, term: 1, timeMs, limits }, command);

@@ -4,16 +4,16 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import type { StorageEngine } from '../../src/storage/engine/engine.ts';
-import { ColdTree } from '../storage/late_tree.ts';
+import { ColdTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
 import { code, compare, put, range, remove, txn } from './commands.ts';
-import { BIG, engineOn, MIB, name, Replica, STATE, tablesTree } from './replicas.ts';
+import { createEngine, HIGH_LIMITS, MIB, name, Replica, STATE, tablesTree } from './replicas.ts';
 
 setFlagsFromString('--expose-gc');
 const collectGarbage: unknown = runInNewContext('gc');
 
 /** Returns the off-heap bytes in use. Keys and values are stored off-heap. */
-function heldBytes(): number {
+function offHeapBytes(): number {
   if (typeof collectGarbage !== 'function') throw new Error('there is no gc()');
   collectGarbage();
   return process.memoryUsage().arrayBuffers;
@@ -23,7 +23,7 @@ function heldBytes(): number {
  * Allows for 64 MiB of prefetched data, some pages in flight, two copies of a result of up to 16 MiB, and the
  * tree's 128 MiB compaction pool.
  */
-const MOST = 256 * MIB;
+const MAX_MEMORY_BYTES = 256 * MIB;
 const VALUE_BYTES = 256 * 1024;
 const KEYS = 400;
 
@@ -31,8 +31,8 @@ const KEYS = 400;
 async function largeStore(): Promise<{ replica: Replica; tree: ColdTree }> {
   const tables = await tablesTree();
   const tree = new ColdTree(tables);
-  const engine = engineOn(tree);
-  const replica = new Replica(engine, BIG);
+  const engine = createEngine(tree);
+  const replica = new Replica(engine, HIGH_LIMITS);
   for (let n = 0; n < KEYS; n += 8) {
     const operations = Array.from({ length: 8 }, (_, at) =>
       put(name(n + at), '', { value: new Uint8Array(VALUE_BYTES).fill(n + at) }),
@@ -47,12 +47,12 @@ async function largeStore(): Promise<{ replica: Replica; tree: ColdTree }> {
 }
 
 /** Runs `work` and returns the peak memory use sampled during its tree reads. */
-function mostHeld(tree: ColdTree, work: () => void): number {
+function peakMemoryBytes(tree: ColdTree, work: () => void): number {
   let most = 0;
   const { scanNow } = tree;
   tree.scanNow = (request) => {
     const page = scanNow(request);
-    if (tree.readsNow % 32 === 0) most = Math.max(most, heldBytes());
+    if (tree.blockingReads % 32 === 0) most = Math.max(most, offHeapBytes());
     return page;
   };
   work();
@@ -66,57 +66,57 @@ test('what is held for an entry is bounded, though its ranges name the whole sto
   const { machine } = replica;
   const engine = replica.engine as StorageEngine;
   const everywhere = Array.from({ length: 100 }, (_, n) => compare('value', '!=', name(n), 'x', 'z'));
-  const before = heldBytes();
+  const before = offHeapBytes();
   // Value comparisons need the values: 100 comparisons over 100 MiB each.
-  await engine.load(machine.reads(txn([put('new', '')], everywhere), BIG));
-  const ahead = tree.bytesAhead;
+  await engine.load(machine.reads(txn([put('new', '')], everywhere), HIGH_LIMITS));
+  const ahead = tree.prefetchedBytes;
   assert.ok(ahead > 48 * MIB && ahead < 80 * MIB, `${ahead} bytes were read ahead`);
   // Data that was not prefetched is read on demand and not retained.
-  const context = { index: 1_000, term: 1, timeMs: 2_000, limits: BIG };
-  const peak = mostHeld(tree, () => {
+  const context = { index: 1_000, term: 1, timeMs: 2_000, limits: HIGH_LIMITS };
+  const peak = peakMemoryBytes(tree, () => {
     const result = machine.apply(context, txn([put('new', '')], everywhere.slice(0, 1)));
     assert.is(result.type === 'txn' && result.succeeded, true);
     const tooMany = machine.apply(context, txn([put('new', '')], everywhere));
     assert.is(code(tooMany), 'REQUEST_TOO_LARGE');
   });
-  assert.ok(peak - before < MOST, `${peak - before} bytes were held`);
+  assert.ok(peak - before < MAX_MEMORY_BYTES, `${peak - before} bytes were held`);
   engine.afterEntry(1_000, 1, () => STATE);
-  assert.ok(tree.largestPageNow <= MIB + VALUE_BYTES, `a page of ${tree.largestPageNow} bytes`);
+  assert.ok(tree.maxBlockingPageBytes <= MIB + VALUE_BYTES, `a page of ${tree.maxBlockingPageBytes} bytes`);
 
   // Deleting keys, counting them and comparing their versions need no values.
   const lean = txn(
     [remove('a', 'j'), remove(name(0), 'z'), range('a', name(300), { countOnly: true })],
     [compare('version', '=', 'a', 1, 'l')],
   );
-  tree.bytesAhead = 0;
-  await engine.load(machine.reads(lean, BIG));
-  assert.ok(tree.bytesAhead < 64 * KEYS, `${tree.bytesAhead} bytes were read for keys`);
-  const readsNow = tree.readsNow;
+  tree.prefetchedBytes = 0;
+  await engine.load(machine.reads(lean, HIGH_LIMITS));
+  assert.ok(tree.prefetchedBytes < 64 * KEYS, `${tree.prefetchedBytes} bytes were read for keys`);
+  const readsNow = tree.blockingReads;
   const removed = machine.apply({ ...context, index: 1_001 }, lean);
   assert.is(
     removed.type === 'txn' && removed.results[1]?.type === 'delete' && removed.results[1].deleted,
     KEYS + 1,
   );
-  assert.is(tree.readsNow, readsNow, 'all of it was there');
+  assert.is(tree.blockingReads, readsNow, 'all of it was there');
   await replica.close();
 });
 
 test('a result that would be too large is refused without being gathered', async () => {
   const { replica, tree } = await largeStore();
   const { machine } = replica;
-  const context = { index: 1_000, term: 1, timeMs: 2_000, limits: BIG };
+  const context = { index: 1_000, term: 1, timeMs: 2_000, limits: HIGH_LIMITS };
   const large = [
     range('a', 'z'),
     range('a', 'z', { sortTarget: 'version', sortOrder: 'descend' }),
     remove('a', 'z', true),
   ];
   for (const operation of large) {
-    const before = heldBytes();
-    const peak = mostHeld(tree, () => {
+    const before = offHeapBytes();
+    const peak = peakMemoryBytes(tree, () => {
       const result = machine.apply(context, txn(Array.from({ length: 50 }, () => operation)));
       assert.is(code(result), 'REQUEST_TOO_LARGE');
     });
-    assert.ok(peak - before < MOST, `${peak - before} bytes were held`);
+    assert.ok(peak - before < MAX_MEMORY_BYTES, `${peak - before} bytes were held`);
   }
   assert.is(machine.revision, KEYS / 8 + 1, 'nothing was removed');
   await replica.close();

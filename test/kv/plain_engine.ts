@@ -14,14 +14,14 @@ import {
 } from '../../src/record.ts';
 import type { KvEngine } from '../../src/storage/engine/engine_port.ts';
 
-interface Chain {
+interface VersionChain {
   readonly key: Uint8Array;
   /** Newest first. */
   versions: StoredRecord[];
 }
 
 export class PlainEngine implements KvEngine {
-  readonly chains: Chain[] = [];
+  readonly chains: VersionChain[] = [];
   compactRevision = 0;
 
   latest(key: Uint8Array): StoredRecord | undefined {
@@ -97,7 +97,7 @@ export class PlainEngine implements KvEngine {
   compact(revision: number): void {
     this.compactRevision = revision;
     for (let at = this.chains.length - 1; at >= 0; at--) {
-      const chain = this.chains[at] as Chain;
+      const chain = this.chains[at] as VersionChain;
       const newestAtRevision = chain.versions.findIndex((record) => record.modRevision <= revision);
       if (newestAtRevision < 0) continue;
       const base = chain.versions[newestAtRevision] as StoredRecord;
@@ -132,12 +132,12 @@ export class PlainEngine implements KvEngine {
     return this.chains.flatMap((chain) => chain.versions);
   }
 
-  private chain(key: Uint8Array): Chain | undefined {
+  private chain(key: Uint8Array): VersionChain | undefined {
     const chain = this.chains[this.position(key)];
     return chain !== undefined && compareKeys(chain.key, key) === 0 ? chain : undefined;
   }
 
-  private chainsIn(range: KeyRange): Chain[] {
+  private chainsIn(range: KeyRange): VersionChain[] {
     const from = this.position(range.start);
     const to = range.end === undefined ? this.chains.length : this.position(range.end);
     return this.chains.slice(from, Math.max(from, to));
@@ -149,7 +149,7 @@ export class PlainEngine implements KvEngine {
     let high = this.chains.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if (compareKeys((this.chains[middle] as Chain).key, key) < 0) low = middle + 1;
+      if (compareKeys((this.chains[middle] as VersionChain).key, key) < 0) low = middle + 1;
       else high = middle;
     }
     return low;

@@ -47,7 +47,7 @@ function countAll(store: Store): void {
     store.run({ type: 'quotaCounted', prefix, revision, bytes: total, keys });
   }
 }
-function limited(prefix: string, maxBytes: number, maxKeys: number): Store {
+function storeWithQuota(prefix: string, maxBytes: number, maxKeys: number): Store {
   const store = new Store();
   store.run(quota(prefix, maxBytes, maxKeys));
   countAll(store);
@@ -55,7 +55,7 @@ function limited(prefix: string, maxBytes: number, maxKeys: number): Store {
 }
 
 test('what would take a prefix past its bytes or keys is refused whole; what shrinks it, and deletes, pass', () => {
-  const store = limited('a/', 20, 3);
+  const store = storeWithQuota('a/', 20, 3);
   assert.is(code(store.run(write(put('a/1', '1234567')))), 'fine');
   assert.is(code(store.run(write(put('a/2', '1234567')))), 'fine');
   assert.is(code(store.run(write(put('a/3', '')))), 'QUOTA_EXCEEDED');
@@ -79,7 +79,7 @@ test('what would take a prefix past its bytes or keys is refused whole; what shr
 });
 
 test('the refusal says what is allowed and what there is; a retry of it gets the same answer', () => {
-  const store = limited('a/"\u00e9', 0, 1);
+  const store = storeWithQuota('a/"\u00e9', 0, 1);
   store.run(write(put('a/"\u00e91', '')));
   store.run({ type: 'openSession' });
   const id = { session: store.index, sequence: 1, acknowledgedBelow: 1 };
@@ -96,7 +96,7 @@ test('the refusal says what is allowed and what there is; a retry of it gets the
 });
 
 test('keys that expire, and those of a lease that ends, make room', () => {
-  const store = limited('', 0, 2);
+  const store = storeWithQuota('', 0, 2);
   store.run({ type: 'leaseGrant', id: NO_ID, lease: 1n, ttlMs: 500 });
   store.run(write(put('a', 'x', { lease: 1n })));
   store.run(write(put('b', 'x', { ttlMs: 500 })));
@@ -154,7 +154,7 @@ test('quotas are bounded in number; one that is not there cannot be removed', ()
 });
 
 test('with rights enforced, only root sets quotas, and what a leader counts needs no name', () => {
-  const store = limited('a', 0, 1);
+  const store = storeWithQuota('a', 0, 1);
   const command = quota('a', 0, 2);
   if (command.type !== 'quota') throw new Error('unreachable');
   for (const change of [
@@ -213,7 +213,7 @@ const inner = fc
 const commands: fc.Arbitrary<Command> = fc.oneof(
   { weight: 8, arbitrary: fc.oneof(puts, puts, removes).map((one) => write(one)) },
   { weight: 6, arbitrary: fc.array(fc.oneof(simple, inner), { maxLength: 4 }).map((list) => txn(list)) },
-  { weight: 1, arbitrary: fc.uniqueArray(names, { maxLength: 4 }).map(expireOf) },
+  { weight: 1, arbitrary: fc.uniqueArray(names, { maxLength: 4 }).map(expireCommand) },
   { weight: 1, arbitrary: fc.constant<Command>({ type: 'leaseGrant', id: NO_ID, lease: 1n, ttlMs: 40 }) },
   { weight: 1, arbitrary: fc.constant<Command>({ type: 'leaseRevoke', id: NO_ID, lease: 1n }) },
   { weight: 1, arbitrary: fc.constant<Command>({ type: 'leaseExpire', leases: [1n] }) },
@@ -230,7 +230,7 @@ const commands: fc.Arbitrary<Command> = fc.oneof(
       .map((prefix): Command => ({ type: 'quota', prefix: key(prefix), limits: undefined })),
   },
 );
-function expireOf(list: string[]): Command {
+function expireCommand(list: string[]): Command {
   return { type: 'expire', keys: list.map(key) };
 }
 /**
@@ -248,7 +248,7 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
 );
 
 /** Returns a copy of the store without quotas, to predict a command's effect. */
-function unlimited(store: Store): Store {
+function copyWithoutQuotas(store: Store): Store {
   const copy = new Store();
   for (const chain of store.engine.chains)
     copy.engine.chains.push({ ...chain, versions: [...chain.versions] });
@@ -259,8 +259,8 @@ function unlimited(store: Store): Store {
 }
 
 /** Returns the result code that the command must produce. */
-function expected(store: Store, command: Command): string {
-  const free = unlimited(store);
+function expectedCode(store: Store, command: Command): string {
+  const free = copyWithoutQuotas(store);
   const answer = code(free.run(command));
   if (answer !== 'fine' || (command.type !== 'write' && command.type !== 'txn')) return answer;
   for (const { prefix, maxBytes, maxKeys, countingFrom } of store.machine.quotas.list) {
@@ -273,7 +273,7 @@ function expected(store: Store, command: Command): string {
   return 'fine';
 }
 
-function checkNumbers(store: Store): void {
+function checkUsage(store: Store): void {
   for (const { prefix, countingFrom, bytes: total, keys } of store.machine.quotas.list) {
     const [bytesNow, keysNow] = usage(store, keyName(prefix));
     const [bytesThen, keysThen] = countingFrom === 0 ? [0, 0] : usage(store, keyName(prefix), countingFrom);
@@ -307,12 +307,12 @@ test('random histories: the numbers are those of the store, and refused is exact
         } else {
           const command = decodeCommand(encodeCommand(step));
           const removesOrSets = command.type === 'quota';
-          const wanted = removesOrSets ? undefined : expected(store, command);
+          const wanted = removesOrSets ? undefined : expectedCode(store, command);
           const got = code(store.run(command));
           if (wanted !== undefined) assert.is(got, wanted);
           tally.set(got, (tally.get(got) ?? 0) + 1);
         }
-        checkNumbers(store);
+        checkUsage(store);
       }
     }),
     { numRuns: RUNS },
@@ -345,7 +345,7 @@ test('the quotas of a key are those whose prefix it begins with, however prefixe
 });
 
 test('bytes that no state can hold are refused', () => {
-  const store = limited('a', 5, 5);
+  const store = storeWithQuota('a', 5, 5);
   const state = store.machine.captureState();
   const spoiled = [
     [{ ...state.quotas![0]!, countingFrom: 99 }],

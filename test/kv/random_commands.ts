@@ -10,10 +10,10 @@ export const NAMES = ['a', 'b', 'c', 'd', 'e', 'f'];
 const name = fc.constantFrom(...NAMES);
 const end = fc.option(fc.constantFrom(...NAMES, 'z'), { nil: undefined });
 const ttlMs = fc.constantFrom(0, 0, 5, 20);
-const ignoring = fc.constantFrom({}, {}, {}, { ignoreValue: true }, { ignoreLease: true });
+const ignoreFlags = fc.constantFrom({}, {}, {}, { ignoreValue: true }, { ignoreLease: true });
 const leaseId = fc.constantFrom(0n, 0n, 0n, 7n, 7n, 8n, 6n);
 const putOp = fc
-  .tuple(name, fc.constantFrom('', 'x', 'y'), ttlMs, fc.boolean(), ignoring, leaseId)
+  .tuple(name, fc.constantFrom('', 'x', 'y'), ttlMs, fc.boolean(), ignoreFlags, leaseId)
   .map(([n, value, ttl, prevKv, ignore, lease]) => {
     const { ignoreValue, ignoreLease } = put(n, value, ignore);
     const kept = ignoreValue ? '' : value;
@@ -21,7 +21,10 @@ const putOp = fc
   });
 const deleteOp = fc.tuple(name, end, fc.boolean()).map(([n, e, prevKv]) => remove(n, e, prevKv));
 const touchOp = fc.tuple(name, ttlMs).map(([n, ttl]) => touch(n, ttl));
-const bound = fc.oneof({ weight: 4, arbitrary: fc.constant(0) }, { weight: 1, arbitrary: fc.nat(12) });
+const revisionBound = fc.oneof(
+  { weight: 4, arbitrary: fc.constant(0) },
+  { weight: 1, arbitrary: fc.nat(12) },
+);
 const selection = fc.record({
   revision: fc.oneof(fc.constant(0), fc.nat(12)),
   limit: fc.nat(3),
@@ -30,10 +33,10 @@ const selection = fc.record({
   keysOnly: fc.boolean(),
   countOnly: fc.constantFrom(false, false, true),
   counted: fc.boolean(),
-  minModRevision: bound,
-  maxModRevision: bound,
-  minCreateRevision: bound,
-  maxCreateRevision: bound,
+  minModRevision: revisionBound,
+  maxModRevision: revisionBound,
+  minCreateRevision: revisionBound,
+  maxCreateRevision: revisionBound,
 });
 const rangeOp = fc.tuple(name, end, selection).map(([n, e, more]) => range(n, e, more));
 const relation = fc.constantFrom('=', '!=', '<', '>');

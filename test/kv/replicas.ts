@@ -19,7 +19,7 @@ export const MIB = 1024 * 1024;
 export const ports = realPorts();
 export const STATE = new Uint8Array(1);
 
-export function engineOn(tree: Tree, maxLoadedBytes?: number): StorageEngine {
+export function createEngine(tree: Tree, maxLoadedBytes?: number): StorageEngine {
   return new StorageEngine({
     config: { memtableSizeBytes: MIB, maxFrozenMemtables: 2 },
     tree,
@@ -34,7 +34,7 @@ export function tablesTree(): Promise<TablesTree> {
 }
 
 /** Merges the reads of all commands in an entry into one load request. */
-function joined(
+function mergeReads(
   machine: StateMachine,
   commands: readonly Command[],
   limits: StateMachineLimits,
@@ -67,7 +67,7 @@ export class Replica {
 
   async entry(commands: readonly Command[], timeMs: number): Promise<CommandResult[]> {
     const { engine, machine, limits } = this;
-    if (engine instanceof StorageEngine) await engine.load(joined(machine, commands, limits));
+    if (engine instanceof StorageEngine) await engine.load(mergeReads(machine, commands, limits));
     this.index++;
     const context = { index: this.index, term: 1, timeMs, limits };
     const results = commands.map((command) => machine.apply(context, command));
@@ -85,7 +85,7 @@ export class Replica {
 }
 
 /** Limits high enough for the memory tests. */
-export const BIG = {
+export const HIGH_LIMITS = {
   ...LIMITS,
   maxValueBytes: MIB,
   maxCommandBytes: 16 * MIB,

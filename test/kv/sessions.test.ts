@@ -12,7 +12,7 @@ import { compare, nested, put, range, remove, Store, touch, txn, write } from '.
  * Covers results before and after the first write, empty branches, multiple nesting levels, and operations
  * after a nested transaction.
  */
-const NESTED = [
+const NESTED_OPERATIONS = [
   remove('none'),
   nested([], [], [put('no', '')]),
   nested(
@@ -46,7 +46,7 @@ test('known failure 22: a repeated write gets the first result and is not applie
     txn([range('a'), put('c', '1')], [], [], id(session, 4)),
     write(remove('a', 'b', true), id(session, 5)),
     txn([put('z', '1'), put('z', '2')], [], [], id(session, 6)),
-    txn(NESTED, [], [], id(session, 7)),
+    txn(NESTED_OPERATIONS, [], [], id(session, 7)),
     txn([remove('none'), nested([touch('none', 1)])], [], [], id(session, 8)),
   ];
   const first = commands.map((command) => store.run(command));

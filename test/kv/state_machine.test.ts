@@ -18,13 +18,13 @@ import {
   range,
   remove,
   Store,
-  shown,
+  summarizeRecord,
   touch,
   txn,
   write,
 } from './commands.ts';
 
-function due(store: Store, nowMs: number): string[] {
+function expiredKeys(store: Store, nowMs: number): string[] {
   const rows = store.engine.range(dueKeysRange(nowMs), store.machine.revision, false, 100);
   return rows.map((row) => keyName(parseExpiryRow(row.key)!.key));
 }
@@ -85,13 +85,13 @@ test('prevKv gives a copy of what was replaced or removed', () => {
   assert.is((store.run(write(put('a', '1', { prevKv: true }))) as { previous: unknown }).previous, undefined);
   const replaced = store.run(write(put('a', '2', { prevKv: true })));
   assert.is(replaced.type, 'put');
-  if (replaced.type === 'put') assert.equal(shown(replaced.previous), ['a', '1', 2, 2, 1]);
+  if (replaced.type === 'put') assert.equal(summarizeRecord(replaced.previous), ['a', '1', 2, 2, 1]);
   store.run(write(put('b', '3')));
   const removed = store.run(write(remove('a', 'c', true)));
   assert.is(removed.type, 'delete');
   if (removed.type !== 'delete') return;
   assert.is(removed.deleted, 2);
-  assert.equal(removed.previous.map(shown), [
+  assert.equal(removed.previous.map(summarizeRecord), [
     ['a', '2', 2, 3, 2],
     ['b', '3', 4, 4, 1],
   ]);
@@ -165,7 +165,7 @@ test('the branch is chosen by the compares; only that branch takes effect', () =
   assert.is(second.revision, 2);
   const read = second.results[0]!;
   assert.is(read.type, 'range');
-  if (read.type === 'range') assert.equal(read.records.map(shown), [['a', 'first', 2, 2, 1]]);
+  if (read.type === 'range') assert.equal(read.records.map(summarizeRecord), [['a', 'first', 2, 2, 1]]);
 });
 
 test('a range in a transaction sees the earlier writes of the same transaction, unless it names a revision', () => {
@@ -202,7 +202,7 @@ test('a range in a transaction: limit, order, keysOnly, more, a single key in th
     ['d', 'c'],
   );
   assert.is(page.more, true);
-  assert.equal(past.records.map(shown), [['a', 'a', 2, 2, 1]]);
+  assert.equal(past.records.map(summarizeRecord), [['a', 'a', 2, 2, 1]]);
 });
 
 test('a range with a limit is cut off where the result would grow past the size of a command, one without is refused', () => {
@@ -303,8 +303,8 @@ test('a key with a time to live is due after it, and expire removes only what is
   store.run(write(put('b', '1', { ttlMs: 200 })));
   store.run(write(put('c', '1')));
   assert.is(store.engine.latest(key('a'))!.expiresAtMs, 1_100);
-  assert.equal(due(store, 1_099), []);
-  assert.equal(due(store, 1_200), ['a', 'b']);
+  assert.equal(expiredKeys(store, 1_099), []);
+  assert.equal(expiredKeys(store, 1_200), ['a', 'b']);
   const all = { type: 'expire', keys: [key('a'), key('b'), key('c'), key('none'), key('a')] } as const;
   assert.is(store.run(all).revision, 4, 'nothing is due yet');
   store.timeMs = 1_250;
@@ -318,17 +318,17 @@ test('overwriting, touching and deleting move the row of the expiry', () => {
   const store = new Store();
   store.run(write(put('a', '1', { ttlMs: 100 })));
   store.run(write(put('a', '2', { ttlMs: 300 })));
-  assert.equal(due(store, 1_200), []);
-  assert.equal(due(store, 1_300), ['a']);
+  assert.equal(expiredKeys(store, 1_200), []);
+  assert.equal(expiredKeys(store, 1_300), ['a']);
   assert.equal(store.run(write(touch('a', 500))), { type: 'touch', revision: 4, found: true });
   assert.equal(store.get('a'), ['a', '2', 2, 4, 3]);
-  assert.equal(due(store, 1_499), []);
-  assert.equal(due(store, 1_500), ['a']);
+  assert.equal(expiredKeys(store, 1_499), []);
+  assert.equal(expiredKeys(store, 1_500), ['a']);
   store.run(write(touch('a', 0)));
-  assert.equal(due(store, 1e12), []);
+  assert.equal(expiredKeys(store, 1e12), []);
   store.run(write(put('a', '3', { ttlMs: 500 })));
   store.run(write(remove('a')));
-  assert.equal(due(store, 1e12), []);
+  assert.equal(expiredKeys(store, 1e12), []);
   store.run(write(put('a', '4', { ttlMs: Number.MAX_SAFE_INTEGER })));
   assert.is(store.engine.latest(key('a'))!.expiresAtMs, Number.MAX_SAFE_INTEGER);
 });
@@ -357,7 +357,7 @@ test('events: user keys only, in order, with previous versions where they are as
     type,
     keyName(record.key),
     record.subRevision,
-    shown(previous),
+    summarizeRecord(previous),
   ];
   store.machine.writer.onEvents = (revision, events) => {
     assert.is(store.machine.revision, revision, 'the revision is in force when events are told');
@@ -393,7 +393,7 @@ test('results and events are copies: they outlive changes to the bytes of the co
   store.run(write(operation));
   operation.value.fill(0);
   operation.key.fill(0);
-  assert.equal(shown(event?.record), ['a', 'value', 2, 2, 1]);
+  assert.equal(summarizeRecord(event?.record), ['a', 'value', 2, 2, 1]);
 });
 
 test('reads names every key and range that a command looks at', () => {

@@ -22,7 +22,7 @@ import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_co
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { keyName, NO_ID, Store, type shown } from './commands.ts';
+import { keyName, NO_ID, Store, type summarizeRecord } from './commands.ts';
 import { anyCommand, NAMES } from './random_commands.ts';
 
 interface Item {
@@ -35,7 +35,7 @@ interface Item {
   readonly expiresAtMs: number;
 }
 /** Intermediate state of a command while its operations run. */
-interface Progress {
+interface CommandState {
   items: Item[];
   wrote: boolean;
   readonly next: number;
@@ -52,7 +52,7 @@ class Model {
     return this.history.get(this.revision)!;
   }
 
-  /** Applies a command and returns its revision and results as text, in the format of `answer`. */
+  /** Applies a command and returns its revision and results as text, in the format of `formatResult`. */
   apply(command: Command, timeMs: number): string {
     this.timeMs = Math.max(this.timeMs, timeMs);
     if (command.type === 'compact') {
@@ -71,25 +71,26 @@ class Model {
       return `done ${this.revision}`;
     }
     const next = this.revision + 1;
-    const state: Progress = { items: [...this.items], wrote: false, next };
-    let answer: string;
+    const state: CommandState = { items: [...this.items], wrote: false, next };
+    let formatResult: string;
     if (command.type === 'write') {
       const refusal = this.refusal([command.operation], true);
       if (refusal !== undefined) return refusal;
-      answer = this.one(command.operation, state);
+      formatResult = this.one(command.operation, state);
     } else if (command.type === 'txn') {
-      if (overlapping(command.success) || overlapping(command.failure)) return 'failed DUPLICATE_KEY';
+      if (hasWriteConflict(command.success) || hasWriteConflict(command.failure))
+        return 'failed DUPLICATE_KEY';
       const chosen: boolean[] = [];
       const path = this.path(command, chosen);
       const puts = path.filter((operation) => operation.type === 'put');
       const refusal = this.refusal(puts) ?? this.refusal(path);
       if (refusal !== undefined) return refusal;
-      answer = this.txn(command, state, chosen);
+      formatResult = this.txn(command, state, chosen);
     } else {
       throw new Error(command.type);
     }
     if (state.wrote) this.history.set(++this.revision, state.items);
-    return `${answer} now ${this.revision}`;
+    return `${formatResult} now ${this.revision}`;
   }
 
   /** Returns all operations that will run. Appends each transaction's branch choice to `chosen`, in order. */
@@ -116,7 +117,7 @@ class Model {
     return undefined;
   }
 
-  private txn(txn: TxnBody, state: Progress, chosen: boolean[]): string {
+  private txn(txn: TxnBody, state: CommandState, chosen: boolean[]): string {
     const succeeded = chosen.shift()!;
     const answers = (succeeded ? txn.success : txn.failure).map((operation) =>
       operation.type === 'txn' ? `(${this.txn(operation, state, chosen)})` : this.one(operation, state),
@@ -124,7 +125,7 @@ class Model {
     return `${succeeded} ${answers.join('; ')}`;
   }
 
-  private one(operation: Exclude<Operation, TxnOp>, state: Progress): string {
+  private one(operation: Exclude<Operation, TxnOp>, state: CommandState): string {
     const inRange = (item: Item) => holds(operation, item.name);
     const found = state.items.filter(inRange);
     const seen = () => (state.wrote ? state.next : this.revision);
@@ -134,19 +135,19 @@ class Model {
         return `touch ${found.length} at ${seen()}`;
       case 'put':
         this.write(operation, state, found[0]);
-        return `put ${operation.prevKv ? found.map(line) : ''} at ${seen()}`;
+        return `put ${operation.prevKv ? found.map(formatItem) : ''} at ${seen()}`;
       case 'delete':
         if (found.length > 0) state.wrote = true;
         state.items = state.items.filter((item) => !inRange(item));
-        return `delete ${found.length} ${operation.prevKv ? found.map(line) : ''} at ${seen()}`;
+        return `delete ${found.length} ${operation.prevKv ? found.map(formatItem) : ''} at ${seen()}`;
       case 'range': {
         const source = operation.revision === 0 ? state.items : this.history.get(operation.revision)!;
-        return `${selected(operation, source.filter(inRange))} at ${seen()}`;
+        return `${evaluateRange(operation, source.filter(inRange))} at ${seen()}`;
       }
     }
   }
 
-  private write(operation: PutOp | TouchOp, state: Progress, old: Item | undefined): void {
+  private write(operation: PutOp | TouchOp, state: CommandState, old: Item | undefined): void {
     state.wrote = true;
     const put = operation.type === 'put' ? operation : undefined;
     const item: Item = {
@@ -163,12 +164,14 @@ class Model {
   }
 
   private holds(one: Compare): boolean {
-    const items = this.items.filter(({ name }) => within(one.key, one.end, name));
-    return items.length === 0 ? itemHolds(one, undefined) : items.every((item) => itemHolds(one, item));
+    const items = this.items.filter(({ name }) => isInRange(one.key, one.end, name));
+    return items.length === 0
+      ? matchesCompare(one, undefined)
+      : items.every((item) => matchesCompare(one, item));
   }
 }
 
-function itemHolds(one: Compare, item: Item | undefined): boolean {
+function matchesCompare(one: Compare, item: Item | undefined): boolean {
   if (one.target === 'value' && item === undefined) return false;
   const left = {
     value: item?.value ?? '',
@@ -189,7 +192,7 @@ function itemHolds(one: Compare, item: Item | undefined): boolean {
  * Evaluates a range as etcd does. Without a sort order or filter, the limit applies before sorting. Otherwise
  * the order is filter, sort, limit.
  */
-function selected(operation: RangeOp, all: readonly Item[]): string {
+function evaluateRange(operation: RangeOp, all: readonly Item[]): string {
   const {
     limit,
     sortTarget,
@@ -215,16 +218,16 @@ function selected(operation: RangeOp, all: readonly Item[]): string {
   const shownItems = limit === 0 ? items : items.slice(0, limit);
   const lines = operation.countOnly
     ? []
-    : shownItems.map((item) => line(operation.keysOnly ? { ...item, value: '' } : item));
+    : shownItems.map((item) => formatItem(operation.keysOnly ? { ...item, value: '' } : item));
   const count = operation.counted || operation.countOnly ? all.length : lines.length;
   return `range ${lines} ${!operation.countOnly && shownItems.length < items.length} of ${count}`;
 }
 
 function holds(operation: Exclude<Operation, TxnOp>, name: string): boolean {
   const end = operation.type === 'delete' || operation.type === 'range' ? operation.end : undefined;
-  return within(operation.key, end, name);
+  return isInRange(operation.key, end, name);
 }
-function within(startKey: Uint8Array, endKey: Uint8Array | undefined, name: string): boolean {
+function isInRange(startKey: Uint8Array, endKey: Uint8Array | undefined, name: string): boolean {
   const start = keyName(startKey);
   return endKey === undefined ? name === start : start <= name && name < keyName(endKey);
 }
@@ -232,8 +235,12 @@ function within(startKey: Uint8Array, endKey: Uint8Array | undefined, name: stri
  * Detects write conflicts by brute force: checks every key against every pair of operations that can run
  * together.
  */
-function overlapping(operations: readonly Operation[]): boolean {
-  if (operations.some((one) => one.type === 'txn' && (overlapping(one.success) || overlapping(one.failure))))
+function hasWriteConflict(operations: readonly Operation[]): boolean {
+  if (
+    operations.some(
+      (one) => one.type === 'txn' && (hasWriteConflict(one.success) || hasWriteConflict(one.failure)),
+    )
+  )
     return true;
   return NAMES.some((name) => {
     const writes = operations.map((operation) => kindsOfWrite(operation, name));
@@ -251,14 +258,14 @@ function kindsOfWrite(operation: Operation, name: string): Set<'put' | 'delete'>
   if (operation.type === 'range' || !holds(operation, name)) return new Set();
   return new Set([operation.type === 'delete' ? 'delete' : 'put']);
 }
-function line(item: Item): string {
+function formatItem(item: Item): string {
   return `${item.name}=${item.value}@${item.create}/${item.mod}/${item.version}`;
 }
-function recordLine(record: Parameters<typeof shown>[0]): string {
+function formatRecord(record: Parameters<typeof summarizeRecord>[0]): string {
   const r = record!;
   return `${keyName(r.key)}=${text(r.value)}@${r.createRevision}/${r.modRevision}/${r.version}`;
 }
-function answer(result: CommandResult, revision: number): string {
+function formatResult(result: CommandResult, revision: number): string {
   switch (result.type) {
     case 'failed':
       return `failed ${result.code}`;
@@ -266,20 +273,22 @@ function answer(result: CommandResult, revision: number): string {
       return `done ${result.revision}`;
     case 'txn':
       assert.is(result.revision, revision);
-      return `${part(result)} now ${revision}`;
+      return `${formatOpResult(result)} now ${revision}`;
     default:
-      return `${part(result)} now ${revision}`;
+      return `${formatOpResult(result)} now ${revision}`;
   }
 }
-function part(result: CommandResult): string {
+function formatOpResult(result: CommandResult): string {
   const at = `at ${result.revision}`;
-  if (result.type === 'put') return `put ${result.previous ? [recordLine(result.previous)] : ''} ${at}`;
+  if (result.type === 'put') return `put ${result.previous ? [formatRecord(result.previous)] : ''} ${at}`;
   if (result.type === 'touch') return `touch ${result.found ? 1 : 0} ${at}`;
-  if (result.type === 'delete') return `delete ${result.deleted} ${result.previous.map(recordLine)} ${at}`;
+  if (result.type === 'delete') return `delete ${result.deleted} ${result.previous.map(formatRecord)} ${at}`;
   if (result.type === 'range')
-    return `range ${result.records.map(recordLine)} ${result.more} of ${result.count} ${at}`;
+    return `range ${result.records.map(formatRecord)} ${result.more} of ${result.count} ${at}`;
   if (result.type !== 'txn') throw new Error(result.type);
-  const parts = result.results.map((one) => (one.type === 'txn' ? `(${part(one)})` : part(one)));
+  const parts = result.results.map((one) =>
+    one.type === 'txn' ? `(${formatOpResult(one)})` : formatOpResult(one),
+  );
   return `${result.succeeded} ${parts.join('; ')}`;
 }
 
@@ -288,12 +297,17 @@ const step = fc.record({ command: anyCommand, waitMs: fc.constantFrom(0, 0, 3, 3
 
 /** A store with leases 7 and 8. */
 function withLeases(): Store {
-  const store = new Store(ROOM);
+  const store = new Store(HIGH_LIMITS);
   for (const lease of [7n, 8n]) store.run({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e9 });
   return store;
 }
 /** Limits high enough that no command reaches them. */
-const ROOM = { maxDeleteRangeKeys: 10_000, maxTxnOperations: 10_000, maxTxnDepth: 8, maxCommandBytes: 1e6 };
+const HIGH_LIMITS = {
+  maxDeleteRangeKeys: 10_000,
+  maxTxnOperations: 10_000,
+  maxTxnDepth: 8,
+  maxCommandBytes: 1e6,
+};
 
 test('random histories agree with the model, in answers, content and index of expiries', () => {
   fc.assert(
@@ -304,10 +318,10 @@ test('random histories agree with the model, in answers, content and index of ex
       for (const { command, waitMs } of steps) {
         store.timeMs += waitMs;
         const expected = model.apply(command, store.timeMs);
-        assert.is(answer(store.run(command), store.machine.revision), expected);
+        assert.is(formatResult(store.run(command), store.machine.revision), expected);
         assert.is(store.machine.revision, model.revision);
       }
-      assert.equal(store.all().map(recordLine), model.items.map(line));
+      assert.equal(store.all().map(formatRecord), model.items.map(formatItem));
       const rows = store.engine.range(allExpiryRows(), store.machine.revision, false, 1e9);
       const indexed = rows
         .map((row) => parseExpiryRow(row.key)!)

@@ -18,17 +18,17 @@ import {
   range,
   remove,
   Store,
-  shown,
+  summarizeRecord,
   touch,
   txn,
   write,
 } from './commands.ts';
 
 /** Formats a result compactly, for example `(then put@3)`. */
-function told(result: CommandResult): string {
+function formatResult(result: CommandResult): string {
   switch (result.type) {
     case 'txn':
-      return `(${result.succeeded ? 'then' : 'else'}${result.results.map((one) => ` ${told(one)}`).join('')})`;
+      return `(${result.succeeded ? 'then' : 'else'}${result.results.map((one) => ` ${formatResult(one)}`).join('')})`;
     case 'range':
       return `${result.records.map((one) => keyName(one.key)).join(',')}@${result.revision}`;
     case 'delete':
@@ -37,14 +37,14 @@ function told(result: CommandResult): string {
       return `${result.type}@${result.revision}`;
   }
 }
-function filled(...names: string[]): Store {
+function storeWithKeys(...names: string[]): Store {
   const store = new Store();
   for (const name of names) store.run(write(put(name, name)));
   return store;
 }
 
 test('nested transactions choose their branch by the store before the whole, at one revision, in the order of the operations', () => {
-  const store = filled('a');
+  const store = storeWithKeys('a');
   const absent = compare('version', '=', 'b', 0);
   const result = store.run(
     txn([
@@ -54,7 +54,7 @@ test('nested transactions choose their branch by the store before the whole, at 
       remove('a'),
     ]),
   );
-  assert.is(told(result), '(then put@3 (then put@3 (then put@3)) (else a,b,c,d@3) 1 deleted@3)');
+  assert.is(formatResult(result), '(then put@3 (then put@3 (then put@3)) (else a,b,c,d@3) 1 deleted@3)');
   assert.is(store.machine.revision, 3);
   const subs = ['b', 'c', 'd', 'a'].map((name) => store.engine.latest(key(name))!);
   assert.equal(
@@ -64,16 +64,16 @@ test('nested transactions choose their branch by the store before the whole, at 
 });
 
 test('comparisons of a branch that is not taken do not count, nor do its operations', () => {
-  const store = filled('a');
+  const store = storeWithKeys('a');
   const no = compare('version', '>', 'none', 0);
   const inner = nested([put('x', '')], [], [put('y', '')]);
   const result = store.run(txn([], [no], [nested([inner], [no], [range('a')]), nested([])]));
-  assert.is(told(result), '(else (else a@2) (then))');
+  assert.is(formatResult(result), '(else (else a@2) (then))');
   assert.is(store.machine.revision, 2);
 });
 
 test('results carry the revision at which their turn was over, as in etcd', () => {
-  const store = filled('a');
+  const store = storeWithKeys('a');
   const operations = [
     range('a'),
     remove('no'),
@@ -116,7 +116,7 @@ test('writes that may run together must not share a key, unless all of them are 
   ];
   for (const [expected, operations] of cases) {
     assert.is(findWriteConflict(operations), expected);
-    const store = filled('a', 'b');
+    const store = storeWithKeys('a', 'b');
     const outcome = code(store.run(txn([], [compare('version', '=', 'a', 1)], operations)));
     assert.is(
       outcome === 'DUPLICATE_KEY',
@@ -127,11 +127,11 @@ test('writes that may run together must not share a key, unless all of them are 
 });
 
 test('where deletes meet, the later one finds less', () => {
-  const store = filled('a', 'b', 'c', 'd');
+  const store = storeWithKeys('a', 'b', 'c', 'd');
   const result = store.run(
     txn([remove('b'), nested([remove('a', 'd', true)]), remove('a', 'z'), remove('b')]),
   );
-  assert.is(told(result), '(then 1 deleted@6 (then 2 deleted@6) 1 deleted@6 0 deleted@6)');
+  assert.is(formatResult(result), '(then 1 deleted@6 (then 2 deleted@6) 1 deleted@6 0 deleted@6)');
   const inner = asTxn(asTxn(result).results[1]!).results[0];
   assert.ok(inner?.type === 'delete');
   if (inner?.type === 'delete')
@@ -147,7 +147,7 @@ test('where deletes meet, the later one finds less', () => {
 });
 
 test('a comparison over a range holds for each key; one that holds no key is compared as a missing key', () => {
-  const store = filled('a', 'b', 'c');
+  const store = storeWithKeys('a', 'b', 'c');
   const holds = (...compares: ReturnType<typeof compare>[]) => asTxn(store.run(txn([], compares))).succeeded;
   assert.ok(holds(compare('version', '=', 'a', 1, 'd')));
   assert.not(holds(compare('modRevision', '<', 'a', 4, 'd')));
@@ -165,7 +165,7 @@ test('a comparison over a range holds for each key; one that holds no key is com
 });
 
 test('leases are compared as the signed numbers that etcd keeps', () => {
-  const store = filled('a');
+  const store = storeWithKeys('a');
   store.run({ type: 'leaseGrant', id: NO_ID, lease: 2n ** 62n, ttlMs: 1e6 });
   store.run(write(put('b', '', { lease: 2n ** 62n })));
   const holds = (one: ReturnType<typeof compare>) => asTxn(store.run(txn([], [one]))).succeeded;
@@ -181,12 +181,12 @@ test('a put may leave value or lease as they are; a missing key refuses the whol
   const previous = store.run(write(put('a', '', { ignoreValue: true, lease: 6n, prevKv: true })));
   assert.ok(previous.type === 'put' && previous.previous?.lease === 5n);
   let record = store.engine.latest(key('a'))!;
-  assert.equal([shown(record), record.lease, record.expiresAtMs], [['a', 'kept', 2, 3, 2], 6n, 0]);
+  assert.equal([summarizeRecord(record), record.lease, record.expiresAtMs], [['a', 'kept', 2, 3, 2], 6n, 0]);
   store.run(txn([put('a', 'new', { ignoreLease: true })]));
   record = store.engine.latest(key('a'))!;
   assert.equal([text(record.value), record.lease], ['new', 6n]);
   store.run(txn([put('a', '', { ignoreLease: true, ignoreValue: true })]));
-  assert.equal(shown(store.engine.latest(key('a'))), ['a', 'new', 2, 5, 4]);
+  assert.equal(summarizeRecord(store.engine.latest(key('a'))), ['a', 'new', 2, 5, 4]);
   store.run(write(remove('a')));
   assert.is(code(store.run(write(put('a', '', { ignoreValue: true })))), 'KEY_NOT_FOUND');
   assert.is(
@@ -208,7 +208,7 @@ test('nesting and the sum of all operations are bounded, by constants', () => {
   const store = new Store();
   let deep: Operation = put('a', '1');
   for (let level = 0; level < 3; level++) deep = nested([deep]);
-  assert.is(told(store.run(txn([deep]))), '(then (then (then (then put@2))))');
+  assert.is(formatResult(store.run(txn([deep]))), '(then (then (then (then put@2))))');
   for (let level = 3; level < MAX_TXN_DEPTH; level++) deep = nested([deep]);
   assert.is(store.run(txn([deep])).type, 'txn');
   assert.is(code(store.run(txn([], [], [nested([deep])]))), 'TXN_TOO_DEEP');
@@ -233,14 +233,14 @@ test('what comparisons and ranges look at and what deletes remove is bounded ove
   assert.is(store.run(txn([range('a', 'z', { limit: 1 }), range('a', 'z', { limit: 1 })])).type, 'txn');
   assert.is(code(store.run(txn([remove('a', 'z'), remove('a', 'z')]))), 'REQUEST_TOO_LARGE');
   assert.is(store.machine.revision, 4);
-  assert.is(told(store.run(txn([remove('a', 'z'), remove('a')]))), '(then 3 deleted@5 0 deleted@5)');
+  assert.is(formatResult(store.run(txn([remove('a', 'z'), remove('a')]))), '(then 3 deleted@5 0 deleted@5)');
 });
 
 test('what is put in a transaction counts against the result of the ranges that follow', () => {
   const big = 'v'.repeat(700);
   const store = new Store({ maxCommandBytes: 2_000 });
   const puts = [put('a', big), put('b', big)];
-  assert.is(told(store.run(txn([...puts, range('a', 'c')]))), '(then put@2 put@2 a,b@2)');
+  assert.is(formatResult(store.run(txn([...puts, range('a', 'c')]))), '(then put@2 put@2 a,b@2)');
   const again = [range('a', 'c'), range('a', 'c')];
   assert.is(code(store.run(txn([...puts, ...again]))), 'REQUEST_TOO_LARGE');
   assert.is(store.machine.revision, 2);
@@ -253,15 +253,15 @@ test('what is put in a transaction counts against the result of the ranges that 
     range('c', 'z'),
     range('a'),
   ];
-  assert.is(told(fresh.run(txn([...puts, ...light]))), '(then put@2 put@2 a,b@2 a,b@2 @2 @2 a@2)');
+  assert.is(formatResult(fresh.run(txn([...puts, ...light]))), '(then put@2 put@2 a,b@2 a,b@2 @2 @2 a@2)');
   const cut = [range('a', 'z', { limit: 9 }), range('a', 'z', { limit: 9 })];
   const result = asTxn(new Store({ maxCommandBytes: 2_000 }).run(txn([...puts, ...cut])));
-  assert.is(told(result), '(then put@2 put@2 a,b@2 @2)');
+  assert.is(formatResult(result), '(then put@2 put@2 a,b@2 @2)');
   assert.ok(result.results[3]?.type === 'range' && result.results[3].more);
 });
 
 test('a count looks past limit and filters; more does not', () => {
-  const store = filled('a', 'b', 'c', 'd');
+  const store = storeWithKeys('a', 'b', 'c', 'd');
   const one = (more: Parameters<typeof range>[2]) => {
     const result = asTxn(store.run(txn([range('a', 'z', more)]))).results[0];
     if (result?.type !== 'range') throw new Error('no range');

@@ -42,7 +42,7 @@ class Sink implements WatcherSink {
   }
 }
 
-class Bench {
+class Fixture {
   readonly store = {
     revision: 10,
     compactRevision: 0,
@@ -87,7 +87,7 @@ class Bench {
 }
 
 test('keys and ranges get their own events, in whole revisions', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const one = bench.watch('b', undefined);
   const some = bench.watch('b', 'd');
   const successor = bench.watch('c', 'c\0');
@@ -100,7 +100,7 @@ test('keys and ranges get their own events, in whole revisions', () => {
 });
 
 test('previous versions are given only to those who asked', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const plain = bench.watch('a', undefined);
   const curious = bench.watch('a', undefined, { prevKv: true });
   bench.store.revision = 11;
@@ -110,7 +110,7 @@ test('previous versions are given only to those who asked', () => {
 });
 
 test('interest is told when it changes, and only then', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const first = bench.watch('a', 'b');
   const second = bench.watch('a', undefined, { prevKv: true });
   bench.watch('b', undefined, { prevKv: true });
@@ -123,7 +123,7 @@ test('interest is told when it changes, and only then', () => {
 });
 
 test('a slow sink: events wait within the bound, then come at once when it has room', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z');
   sink.full = true;
   bench.publish('a');
@@ -141,7 +141,7 @@ test('a slow sink: events wait within the bound, then come at once when it has r
 });
 
 test('past its bound a slow watcher lags, keeps what was queued, and catches up from history', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { maxQueueBytes: 100 });
   sink.full = true;
   for (const name of ['a', 'b', 'c', 'd']) bench.publish(name);
@@ -169,7 +169,7 @@ test('past its bound a slow watcher lags, keeps what was queued, and catches up 
 });
 
 test('the bound over all watchers makes them lag as well', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const watchers = Array.from({ length: 200 }, () => bench.watch('a', 'z', { maxQueueBytes: 1e9 }));
   for (const { sink } of watchers) sink.full = true;
   for (let i = 0; i < 5; i++) bench.publish('a');
@@ -177,7 +177,7 @@ test('the bound over all watchers makes them lag as well', () => {
 });
 
 test('a sink may be full while it catches up', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { fromRevision: 5 });
   sink.full = true;
   assert.is(bench.hub.catchUp(id, 10, [event('a', 5), event('b', 10)]), 'paused');
@@ -197,7 +197,7 @@ test('a sink may be full while it catches up', () => {
 });
 
 test('a watch from a future revision shows nothing earlier', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { fromRevision: 13 });
   assert.equal(bench.hub.lagging(), []);
   assert.is(bench.hub.nextRevision(id), 13);
@@ -208,7 +208,7 @@ test('a watch from a future revision shows nothing earlier', () => {
 });
 
 test('a watch of compacted revisions is refused, or ended with COMPACTED', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const early = bench.watch('a', 'z', { fromRevision: 4 });
   const synced = bench.watch('a', 'z');
   bench.store.compactRevision = 3;
@@ -228,7 +228,7 @@ test('a watch of compacted revisions is refused, or ended with COMPACTED', () =>
 });
 
 test('history that was read before a compaction is not trusted after it', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { fromRevision: 4 });
   assert.is(bench.hub.lagging().length, 1);
   bench.store.compactRevision = 6;
@@ -238,7 +238,7 @@ test('history that was read before a compaction is not trusted after it', () => 
 });
 
 test('progress is told to synced, idle watchers only, and never before the events it covers', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const { id, sink } = bench.watch('b', 'c');
   assert.ok(bench.hub.progress(id));
   const lagging = bench.watch('b', 'c', { fromRevision: 3 });
@@ -274,7 +274,7 @@ function range(start: string, end: string): { start: Uint8Array; end: Uint8Array
 }
 
 test('a sink may cancel others or itself while it is delivered to', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const other = bench.watch('b', 'c');
   const killer: WatcherSink = {
     deliver: () => {
@@ -292,7 +292,7 @@ test('a sink may cancel others or itself while it is delivered to', () => {
 });
 
 test('before the store is replaced by a later state everybody is made to read history', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const idle = bench.watch('a', 'z');
   const future = bench.watch('a', 'z', { fromRevision: 20 });
   const far = bench.watch('a', 'z', { fromRevision: 200 });
@@ -318,7 +318,7 @@ test('before the store is replaced by a later state everybody is made to read hi
 });
 
 test('a watcher keeps its own copy of its range, whatever kind of array it came in', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const sink = new Sink();
   const start = Buffer.from(key('b'));
   const end = Buffer.from(key('d'));
@@ -330,7 +330,7 @@ test('a watcher keeps its own copy of its range, whatever kind of array it came 
 });
 
 test('an empty range is refused', () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   try {
     bench.watch('b', 'a');
     assert.unreachable();

@@ -30,7 +30,7 @@ interface Watcher {
   cancelled: boolean;
 }
 
-function line(event: KvEvent, prevKv: boolean): string {
+function formatEvent(event: KvEvent, prevKv: boolean): string {
   const { type, record, previous } = event;
   const old = prevKv && previous !== undefined ? ` was ${text(previous.value)}@${previous.modRevision}` : '';
   return `${record.modRevision}.${record.subRevision} ${type} ${keyName(record.key)}=${text(record.value)}${old}`;
@@ -39,7 +39,7 @@ function line(event: KvEvent, prevKv: boolean): string {
 class World {
   readonly store = new Store();
   private readonly mirror = new Store();
-  readonly truth: KvEvent[] = [];
+  readonly referenceEvents: KvEvent[] = [];
   readonly watchers: Watcher[] = [];
   readonly hub: WatchHub;
 
@@ -48,7 +48,7 @@ class World {
     this.store.machine.writer.eventsWithPrevious = true;
     // A separate state machine builds events for every key and serves as the reference.
     this.mirror.machine.writer.eventsWithPrevious = true;
-    this.mirror.machine.writer.onEvents = (_, events) => this.truth.push(...events);
+    this.mirror.machine.writer.onEvents = (_, events) => this.referenceEvents.push(...events);
     this.store.machine.writer.watches = (name) => this.hub.watches(name);
     this.store.machine.writer.onEvents = (revision, events) => {
       this.hub.publish(revision, events);
@@ -91,7 +91,7 @@ class World {
       assert.ok(first > watcher.lastRevision, 'a revision is in one batch');
       assert.ok(events.every((event) => event.record.modRevision <= revision));
       watcher.lastRevision = revision;
-      for (const event of events) watcher.lines.push(line(event, true));
+      for (const event of events) watcher.lines.push(formatEvent(event, true));
       watcher.room--;
       return watcher.room > 0;
     };
@@ -137,14 +137,14 @@ class World {
 
   /** Returns the events that a fully caught-up watcher must have received. */
   expected(watcher: Watcher): string[] {
-    return this.truth
+    return this.referenceEvents
       .filter(
         ({ type, record }) =>
           record.modRevision >= watcher.from &&
           rangeContains(watcher.start, watcher.end, record.key) &&
           !(type === 'put' ? watcher.filters?.noPut : watcher.filters?.noDelete),
       )
-      .map((event) => line(event, watcher.prevKv));
+      .map((event) => formatEvent(event, watcher.prevKv));
   }
 
   check(): void {
@@ -281,7 +281,7 @@ test('history: whole revisions, the smallest first, within the budget; at least 
   const tiny = collect(1, 5);
   assert.is(tiny.completeUpTo, 5);
   assert.equal(
-    tiny.events.map((event) => line(event, true).slice(0, 9)),
+    tiny.events.map((event) => formatEvent(event, true).slice(0, 9)),
     ['5.0 put a', '5.1 put b', '5.2 put c'],
   );
   assert.is(tiny.events[0]?.previous?.modRevision, 4);

@@ -28,7 +28,7 @@ const steady = (value: number): string => `${value}x${MINUTES}`;
 const growing = (by: number): string => `0+${by}x${MINUTES}`;
 
 /** The metrics of a healthy node. */
-const WELL: Values = {
+const HEALTHY_METRICS: Values = {
   up: steady(1),
   kvorum_up: steady(1),
   kvorum_has_leader: steady(1),
@@ -54,14 +54,14 @@ const WELL: Values = {
   kvorum_backup_lag_seconds: steady(2),
 };
 
-interface Trouble {
+interface AlertCase {
   readonly alert: string;
   /** Whether the values apply to the first node or to all nodes. */
   readonly on: 'one node' | 'all nodes';
   readonly values: Values;
 }
 
-const TROUBLES: readonly Trouble[] = [
+const ALERT_CASES: readonly AlertCase[] = [
   { alert: 'KvorumNoLeader', on: 'all nodes', values: { kvorum_has_leader: steady(0) } },
   { alert: 'KvorumNodeDown', on: 'one node', values: { up: steady(0) } },
   {
@@ -128,7 +128,7 @@ const TROUBLES: readonly Trouble[] = [
 ];
 
 /** Normal events in a healthy cluster, which must fire no alert. */
-const HARMLESS: readonly Omit<Trouble, 'alert'>[] = [
+const NO_ALERT_CASES: readonly Omit<AlertCase, 'alert'>[] = [
   { on: 'all nodes', values: {} },
   // Elections after a restart or two.
   { on: 'all nodes', values: { kvorum_raft_leader_changes_total: `1x20 2x10 3x${MINUTES}` } },
@@ -142,9 +142,9 @@ const HARMLESS: readonly Omit<Trouble, 'alert'>[] = [
 ];
 
 /** Builds the series of one cluster. Each cluster is a separate Prometheus job. */
-function seriesOf(job: string, { on, values }: Omit<Trouble, 'alert'>): object[] {
+function seriesOf(job: string, { on, values }: Omit<AlertCase, 'alert'>): object[] {
   return NODES.flatMap((instance, at) => {
-    const own = at === 0 || on === 'all nodes' ? { ...WELL, ...values } : WELL;
+    const own = at === 0 || on === 'all nodes' ? { ...HEALTHY_METRICS, ...values } : HEALTHY_METRICS;
     return Object.entries(own).map(([name, numbers]) => {
       const [, metric, labels = ''] = /^(\w+)(?:\{(.*)\})?$/.exec(name)!;
       const all = `{job="${job}", instance="${instance}"${labels && `, ${labels}`}}`;
@@ -156,9 +156,9 @@ function seriesOf(job: string, { on, values }: Omit<Trouble, 'alert'>): object[]
 const binaries = requireBinaries(['promtool']);
 if (binaries !== undefined) {
   test('each trouble fires the alert that is about it; nothing else does', () => {
-    const clusters: readonly (Omit<Trouble, 'alert'> & { readonly alert?: string })[] = [
-      ...HARMLESS,
-      ...TROUBLES,
+    const clusters: readonly (Omit<AlertCase, 'alert'> & { readonly alert?: string })[] = [
+      ...NO_ALERT_CASES,
+      ...ALERT_CASES,
     ];
     const jobOf = (at: number): string => `kvorum-${at}`;
     const firing = clusters.flatMap(({ alert }, at) =>

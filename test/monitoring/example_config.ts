@@ -18,7 +18,7 @@ interface PrometheusConfig {
   }[];
 }
 
-export interface Scraped {
+export interface ScrapeOptions {
   readonly endpoints: readonly string[];
   readonly caFile: string;
   readonly certFile: string;
@@ -28,7 +28,7 @@ export interface Scraped {
 }
 
 /** Writes the configuration file into `directory` and returns its path. */
-export function writeExampleConfig(directory: string, scraped: Scraped): string {
+export function writeExampleConfig(directory: string, scraped: ScrapeOptions): string {
   const { endpoints, caFile, certFile, keyFile, rules = [] } = scraped;
   const config = parse(readFileSync(join(PROMETHEUS_FOLDER, 'prometheus.yaml'), 'utf8')) as PrometheusConfig;
   config.global = { scrape_interval: INTERVAL, evaluation_interval: INTERVAL };

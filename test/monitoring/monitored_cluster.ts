@@ -68,7 +68,7 @@ export class MonitoredCluster {
     writeFileSync(moreRules, rules);
     config.rule_files = [...config.rule_files.map((file) => join(PROMETHEUS_FOLDER, file)), moreRules];
     const [job] = config.scrape_configs as [PrometheusConfig['scrape_configs'][0]];
-    const { certFile, keyFile } = this.#issue('prometheus', 'client');
+    const { certFile, keyFile } = this.#issueCert('prometheus', 'client');
     job.tls_config = { ca_file: this.#caFile, cert_file: certFile, key_file: keyFile };
     job.static_configs = this.endpoints.map((endpoint, at) => ({
       targets: [endpoint],
@@ -81,7 +81,7 @@ export class MonitoredCluster {
 
   /** Starts Kvorum and etcd clients that write, read, watch and trigger errors until `stopLoad` is called. */
   async startLoad(): Promise<void> {
-    const files = this.#issue('load', 'client');
+    const files = this.#issueCert('load', 'client');
     const store = await eventually('a store', () =>
       connect({ endpoints: this.endpoints, tls: { caFile: this.#caFile, ...files }, keys: 'utf8' }),
     );
@@ -99,7 +99,7 @@ export class MonitoredCluster {
     await lease.put('etcd/leased').value('v');
     const watcher = await etcd.watch().prefix('etcd/').create();
     const ending = new AbortController();
-    const rounds = [kvorumRounds(store, ending.signal), etcdRounds(etcd, ending.signal)];
+    const rounds = [runKvorumLoad(store, ending.signal), runEtcdLoad(etcd, ending.signal)];
     this.#stopLoad = async () => {
       ending.abort();
       await Promise.all(rounds);
@@ -134,7 +134,7 @@ export class MonitoredCluster {
     const founders = IDS.map((one) => `${one}=${HOST}:${peerPort(one)}/${this.endpoints[one - 1]}`).join(',');
     const data = join(this.directory, `node-${id}`, 'data');
     mkdirSync(data, { recursive: true, mode: 0o700 });
-    const tls = { ...this.#issue(`node-${id}`, 'node'), trustedCaFile: this.#caFile };
+    const tls = { ...this.#issueCert(`node-${id}`, 'node'), trustedCaFile: this.#caFile };
     const node = await serve({
       data,
       clientPort: this.#ports[id - 1]!,
@@ -146,7 +146,7 @@ export class MonitoredCluster {
     this.#nodes.set(`node-${id}`, node);
   }
 
-  #issue(name: string, usage: 'node' | 'client'): { certFile: string; keyFile: string } {
+  #issueCert(name: string, usage: 'node' | 'client'): { certFile: string; keyFile: string } {
     const hosts = usage === 'node' ? { hosts: [HOST] } : {};
     const made = issueCertificate(this.#authority, { commonName: name, usage, nowMs: Date.now(), ...hosts });
     const [certFile, keyFile] = [
@@ -160,7 +160,7 @@ export class MonitoredCluster {
 }
 
 /** Sends batches of requests, pausing between them to leave CPU time for other processes. */
-async function kvorumRounds(
+async function runKvorumLoad(
   store: Store<Uint8Array | string, Uint8Array, string>,
   signal: AbortSignal,
 ): Promise<void> {
@@ -193,7 +193,7 @@ async function countEvents(
   return events;
 }
 
-async function etcdRounds(etcd: Etcd3, signal: AbortSignal): Promise<void> {
+async function runEtcdLoad(etcd: Etcd3, signal: AbortSignal): Promise<void> {
   for (let round = 0; !signal.aborted; round++) {
     await etcd.put(`etcd/${round % 100}`).value(randomText());
     await etcd.get(`etcd/${round % 100}`).string();

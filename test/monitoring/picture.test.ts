@@ -15,22 +15,25 @@ import { dashboardFiles } from '../../deploy/grafana/source/all_dashboards.ts';
 import { assertWellFormed } from '../bench/well_formed.ts';
 import { test } from '../suite.ts';
 
-const shown = (unit: string, value: number): string => formatValue(value, scaleFor(unit, value));
+const formatted = (unit: string, value: number): string => formatValue(value, scaleFor(unit, value));
 
 test('numbers have three digits and a unit that fits', () => {
   assert.equal(
-    [0.0123, 0.000_002, 12, 0].map((value) => shown('s', value)),
+    [0.0123, 0.000_002, 12, 0].map((value) => formatted('s', value)),
     ['12.3 ms', '2 µs', '12 s', '0'],
   );
   assert.equal(
-    [512, 1.5 * 1024, 78 * 1024 ** 3].map((value) => shown('bytes', value)),
+    [512, 1.5 * 1024, 78 * 1024 ** 3].map((value) => formatted('bytes', value)),
     ['512 B', '1.5 KiB', '78 GiB'],
   );
   assert.equal(
-    [shown('ops', 1_234), shown('Bps', 2e6), shown('percentunit', 0.256)],
+    [formatted('ops', 1_234), formatted('Bps', 2e6), formatted('percentunit', 0.256)],
     ['1.23 K/s', '2 MB/s', '25.6 %'],
   );
-  assert.equal([shown('short', 12_345), shown('none', 3), shown('none', -4)], ['12.3 K', '3', '-4']);
+  assert.equal(
+    [formatted('short', 12_345), formatted('none', 3), formatted('none', -4)],
+    ['12.3 K', '3', '-4'],
+  );
 });
 
 test('the lines of a grid stand at round values and reach above the highest', () => {
@@ -55,13 +58,13 @@ test('variables and labels are filled in', () => {
 
 /** Returns the same series for every query and records the queries. */
 class FakePrometheus {
-  readonly asked: string[] = [];
+  readonly queries: string[] = [];
   readonly #values: readonly (readonly number[])[];
   constructor(...values: readonly (readonly number[])[]) {
     this.#values = values;
   }
   async queryRange(expr: string, { startSeconds, stepSeconds }: Range): Promise<Series[]> {
-    this.asked.push(expr);
+    this.queries.push(expr);
     return this.#values.map((values, line) => ({
       labels: { instance: `<node> & "${line}"` },
       points: values.map((value, at) => [startSeconds + at * stepSeconds, value] as const),
@@ -77,8 +80,8 @@ test('every query of the dashboard is asked, and drawn as a number or as lines',
   const svg = await renderDashboard(overview, { prometheus, ...options });
   assertWellFormed(svg);
   const queries = overview.panels.flatMap(({ targets = [] }) => targets);
-  assert.is(prometheus.asked.length, queries.length);
-  assert.not.match(prometheus.asked.join(), '$');
+  assert.is(prometheus.queries.length, queries.length);
+  assert.not.match(prometheus.queries.join(), '$');
   for (const { title } of overview.panels) assert.match(svg, `>${title}<`);
   assert.match(svg, '&lt;node&gt; &amp; &quot;1&quot;');
   const numbers = overview.panels.filter(({ type }) => type === 'stat').length;

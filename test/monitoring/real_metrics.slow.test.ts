@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { substituteVariables } from '../../deploy/grafana/picture/dashboard_file.ts';
 import { DASHBOARDS } from '../../deploy/grafana/source/all_dashboards.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { ETCD_OPEN_WATCHES, ETCD_QUERIES, ETCD_RULES } from './etcd_rules.ts';
@@ -16,23 +16,23 @@ import { MonitoredCluster } from './monitored_cluster.ts';
 import type { Prometheus, RuleState } from './prometheus.ts';
 
 /** Metrics whose panels are empty in a healthy cluster. */
-const EMPTY_WHILE_WELL: readonly string[] = ['kvorum_storage_write_limit_bytes_per_second'];
+const EMPTY_WHEN_HEALTHY: readonly string[] = ['kvorum_storage_write_limit_bytes_per_second'];
 /**
  * These alerts are ignored, because concurrent tests can slow the disk. alert_rules.slow.test.ts covers the
  * Kvorum one.
  */
-const ABOUT_SLOW_DISKS: readonly string[] = ['EtcdCommitsSlowly', 'EtcdSyncsSlowly', 'KvorumFsyncSlow'];
-const DATA_LIMIT_MS = 90_000;
-const ALERT_LIMIT_MS = 60_000;
+const SLOW_DISK_ALERTS: readonly string[] = ['EtcdCommitsSlowly', 'EtcdSyncsSlowly', 'KvorumFsyncSlow'];
+const DATA_TIMEOUT_MS = 90_000;
+const ALERT_TIMEOUT_MS = 60_000;
 /** At 25 ms plus one request per poll, this many polls outlast Prometheus's rule evaluation interval. */
-const STEADY_LOOKS = 40;
+const STABLE_POLLS = 40;
 
 const binaries = requireBinaries(['prometheus']);
 let cluster: MonitoredCluster;
 let prometheus: Prometheus;
 
 /** Returns the names of pending and firing alerts. */
-async function raised(): Promise<string[]> {
+async function activeAlerts(): Promise<string[]> {
   const rules = await prometheus.rules();
   const broken = rules.filter(({ health }) => health !== 'ok');
   assert.equal(
@@ -40,7 +40,7 @@ async function raised(): Promise<string[]> {
     [],
   );
   const isRaised = ({ name, state = 'inactive' }: RuleState): boolean =>
-    state !== 'inactive' && !ABOUT_SLOW_DISKS.includes(name);
+    state !== 'inactive' && !SLOW_DISK_ALERTS.includes(name);
   return rules
     .filter(isRaised)
     .map(({ name }) => name)
@@ -48,26 +48,26 @@ async function raised(): Promise<string[]> {
 }
 
 /** Waits until exactly these alerts are active for several consecutive polls. */
-async function whenRaised(expected: readonly string[]): Promise<void> {
+async function waitForAlerts(expected: readonly string[]): Promise<void> {
   let [last, looks] = [[] as string[], 0];
   const look = async (): Promise<true | undefined> => {
-    last = await raised();
+    last = await activeAlerts();
     looks = last.join() === expected.join() ? looks + 1 : 0;
-    return looks === STEADY_LOOKS ? true : undefined;
+    return looks === STABLE_POLLS ? true : undefined;
   };
-  await eventually('the alerts', look, ALERT_LIMIT_MS).catch(() => undefined);
+  await eventually('the alerts', look, ALERT_TIMEOUT_MS).catch(() => undefined);
   assert.equal(last, expected);
 }
 
 /** Waits until all queries return data. On timeout, fails and lists the empty ones. */
-async function allGiveData(queries: readonly string[]): Promise<void> {
+async function waitForData(queries: readonly string[]): Promise<void> {
   let missing = queries;
   const ask = async (): Promise<true | undefined> => {
     const answers = await Promise.all(missing.map((query) => prometheus.query(query)));
     missing = missing.filter((_, at) => answers[at]!.length === 0);
     return missing.length === 0 ? true : undefined;
   };
-  await eventually('data for all queries', ask, DATA_LIMIT_MS).catch(() => undefined);
+  await eventually('data for all queries', ask, DATA_TIMEOUT_MS).catch(() => undefined);
   assert.equal(missing, []);
 }
 
@@ -80,40 +80,41 @@ if (binaries !== undefined) {
   test.after(async () => {
     await cluster?.stop();
     await prometheus?.stop();
-    await endAll();
+    await killAll();
   });
 
   test('every query of every panel gives data', async () => {
     const queries = DASHBOARDS.flatMap(({ rows }) => rows.flatMap(({ panels }) => panels)).flatMap((panel) =>
       panel.queries.map(({ expr }) => substituteVariables(expr, 'kvorum-etcd', '10s')),
     );
-    const mayBeEmpty = (query: string): boolean => EMPTY_WHILE_WELL.some((metric) => query.includes(metric));
-    await allGiveData(queries.filter((query) => !mayBeEmpty(query)));
+    const mayBeEmpty = (query: string): boolean =>
+      EMPTY_WHEN_HEALTHY.some((metric) => query.includes(metric));
+    await waitForData(queries.filter((query) => !mayBeEmpty(query)));
     // Queries that may be empty must still be valid.
     await Promise.all(queries.filter(mayBeEmpty).map((query) => prometheus.query(query)));
   });
 
   test('what dashboards for etcd ask for is there, and open watches are counted', async () => {
-    await allGiveData(ETCD_QUERIES);
+    await waitForData(ETCD_QUERIES);
     const [open] = await prometheus.query(ETCD_OPEN_WATCHES);
     assert.is(open?.value, 1);
   });
 
   test('no alert is raised while all is well', async () => {
-    await whenRaised([]);
+    await waitForAlerts([]);
   });
 
   test('a dead node raises what is said about dead nodes, and nothing else', async () => {
     await cluster.stopLoad();
     const [follower] = await prometheus.query('kvorum_is_leader == 0');
     await cluster.kill(follower!.labels['instance']!);
-    await whenRaised(['EtcdMemberUnreachable', 'EtcdMembersDown', 'KvorumNodeDown']);
+    await waitForAlerts(['EtcdMemberUnreachable', 'EtcdMembersDown', 'KvorumNodeDown']);
   });
 
   test('without a majority there is no leader', async () => {
     const [other] = await prometheus.query('kvorum_is_leader');
     await cluster.kill(other!.labels['instance']!);
-    await whenRaised([
+    await waitForAlerts([
       'EtcdHasNoLeader',
       'EtcdMajorityDown',
       'EtcdMemberUnreachable',

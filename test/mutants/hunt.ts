@@ -7,10 +7,10 @@
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { runSeed } from '../../src/sim/run.ts';
-import { Modules, uproot } from './plant.ts';
+import { ModuleGraph, removeMutant } from './plant.ts';
 import { PLANTED_BUGS } from './planted.ts';
 
-export interface Hunt {
+export interface MutantTask {
   /** Name of the planted bug. */
   readonly name: string;
   readonly seed: number;
@@ -21,7 +21,7 @@ export interface Hunt {
   readonly keep: boolean;
 }
 
-export interface Found {
+export interface Detection {
   readonly seed: number;
   readonly invariant: string;
   readonly message: string;
@@ -30,13 +30,19 @@ export interface Found {
 }
 
 /** `found` is undefined if no run failed. */
-export interface Answer {
-  readonly found: Found | undefined;
+export interface MutantResult {
+  readonly found: Detection | undefined;
 }
 
-const modules = await Modules.read(join(dirname(fileURLToPath(import.meta.url)), '..', '..'));
+const modules = await ModuleGraph.read(join(dirname(fileURLToPath(import.meta.url)), '..', '..'));
 
-async function hunt({ name, seed: first, seeds, ops, keep }: Hunt): Promise<Found | undefined> {
+async function searchSeeds({
+  name,
+  seed: first,
+  seeds,
+  ops,
+  keep,
+}: MutantTask): Promise<Detection | undefined> {
   const bug = PLANTED_BUGS.find((one) => one.name === name);
   if (bug === undefined) throw new Error(`there is no planted bug ${name}`);
   const copy = await modules.plant(bug);
@@ -59,10 +65,10 @@ async function hunt({ name, seed: first, seeds, ops, keep }: Hunt): Promise<Foun
     }
     return undefined;
   } finally {
-    if (!keep) await uproot(copy);
+    if (!keep) await removeMutant(copy);
   }
 }
 
-process.on('message', (task: Hunt) => {
-  void hunt(task).then((found) => process.send?.({ found } satisfies Answer));
+process.on('message', (task: MutantTask) => {
+  void searchSeeds(task).then((found) => process.send?.({ found } satisfies MutantResult));
 });

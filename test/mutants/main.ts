@@ -12,7 +12,7 @@ import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import type { Answer, Hunt } from './hunt.ts';
+import type { MutantResult, MutantTask } from './hunt.ts';
 import { OPS, PLANTED_BUGS, type PlantedBug, SEEDS } from './planted.ts';
 
 const here = dirname(fileURLToPath(import.meta.url));
@@ -29,27 +29,27 @@ const USAGE = `usage: npm run mutants -- [OPTIONS]
 Example: npm run mutants -- --only lease`;
 
 /** Time limit per bug. */
-const LIMIT_MS = 5 * 60_000;
+const BUG_TIMEOUT_MS = 5 * 60_000;
 /** Tunes the heap for many short-lived objects, as in run_many.ts. */
 const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256'];
 
 /** Tests bugs sequentially in a child process, and replaces the process if a bug kills it. */
-class Hunter {
+class MutantRunner {
   #child: ChildProcess | undefined;
 
   /** @throws Error if the child process exits or times out */
-  hunt(task: Hunt): Promise<Answer> {
+  run(task: MutantTask): Promise<MutantResult> {
     const child = this.#child ?? fork(join(here, 'hunt.js'), { execArgv: NODE_FLAGS });
     this.#child = child;
     return new Promise((resolve, reject) => {
-      const late = setTimeout(() => child.kill('SIGKILL'), LIMIT_MS);
+      const late = setTimeout(() => child.kill('SIGKILL'), BUG_TIMEOUT_MS);
       const settle = (): void => {
         clearTimeout(late);
         child.removeAllListeners();
       };
       child.once('message', (answer) => {
         settle();
-        resolve(answer as Answer);
+        resolve(answer as MutantResult);
       });
       const ended = (why: unknown): void => {
         settle();
@@ -101,10 +101,14 @@ function options() {
 /**
  * Runs the search for one bug and describes the outcome. `ok` is true if the bug was detected as expected.
  */
-async function judge(hunter: Hunter, bug: PlantedBug, task: Hunt): Promise<{ ok: boolean; text: string }> {
-  let answer: Answer;
+async function checkMutant(
+  hunter: MutantRunner,
+  bug: PlantedBug,
+  task: MutantTask,
+): Promise<{ ok: boolean; text: string }> {
+  let answer: MutantResult;
   try {
-    answer = await hunter.hunt(task);
+    answer = await hunter.run(task);
   } catch (error) {
     return { ok: false, text: error instanceof Error ? error.message : String(error) };
   }
@@ -128,10 +132,10 @@ async function main(): Promise<number> {
   let passed = 0;
   const waiting = bugs.values();
   const work = async (): Promise<void> => {
-    const hunter = new Hunter();
+    const hunter = new MutantRunner();
     for (const bug of waiting) {
       const bugMs = performance.now();
-      const { ok, text } = await judge(hunter, bug, {
+      const { ok, text } = await checkMutant(hunter, bug, {
         name: bug.name,
         seed: seed ?? (search ? 1 : bug.seed),
         seeds: seeds ?? SEEDS,

@@ -12,13 +12,13 @@ import { mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promis
 import { dirname, join, relative } from 'node:path';
 import type { PlantedBug } from './planted.ts';
 
-const IMPORTED = /(\bfrom\s*|\bimport\s*\(?\s*)(['"])(\.{1,2}\/[^'"]+)\2/g;
+const RELATIVE_IMPORT = /(\bfrom\s*|\bimport\s*\(?\s*)(['"])(\.{1,2}\/[^'"]+)\2/g;
 
 /**
  * Returns the text of the bug's file with its edits applied.
  * @throws Error naming the bug and the edit, if the edit does not match exactly once
  */
-export async function plantedText(build: string, bug: PlantedBug): Promise<string> {
+export async function mutatedSource(build: string, bug: PlantedBug): Promise<string> {
   let text = await readFile(join(build, bug.file), 'utf8');
   if (bug.edits.length === 0) throw new Error(`${bug.name}: no edits`);
   for (const { find, replace } of bug.edits) {
@@ -31,7 +31,7 @@ export async function plantedText(build: string, bug: PlantedBug): Promise<strin
 }
 
 /** The modules of a build and their import graph. Paths are relative to `build`. */
-export class Modules {
+export class ModuleGraph {
   readonly build: string;
   readonly #texts: ReadonlyMap<string, string>;
   readonly #importers = new Map<string, string[]>();
@@ -40,7 +40,7 @@ export class Modules {
     this.build = build;
     this.#texts = texts;
     for (const [file, text] of texts) {
-      for (const [, , , path] of text.matchAll(IMPORTED)) {
+      for (const [, , , path] of text.matchAll(RELATIVE_IMPORT)) {
         const target = join(dirname(file), path!);
         const importers = this.#importers.get(target);
         if (importers === undefined) this.#importers.set(target, [file]);
@@ -49,7 +49,7 @@ export class Modules {
     }
   }
 
-  static async read(build: string): Promise<Modules> {
+  static async read(build: string): Promise<ModuleGraph> {
     const texts = new Map<string, string>();
     for (const folder of ['src', 'transports']) {
       for (const name of await readdir(join(build, folder), { recursive: true })) {
@@ -57,12 +57,12 @@ export class Modules {
         if (file.endsWith('.js')) texts.set(file, await readFile(join(build, file), 'utf8'));
       }
     }
-    return new Modules(build, texts);
+    return new ModuleGraph(build, texts);
   }
 
   /** Creates the mutated copy and returns its directory, which has the same layout as `build`. */
   async plant(bug: PlantedBug): Promise<string> {
-    const changed = await plantedText(this.build, bug);
+    const changed = await mutatedSource(this.build, bug);
     const copy = join(this.build, 'mutants', bug.name);
     await rm(copy, { recursive: true, force: true });
     const copied = this.#dependentsOf(bug.file);
@@ -70,7 +70,7 @@ export class Modules {
       const target = join(copy, file);
       await mkdir(dirname(target), { recursive: true });
       const text = file === bug.file ? changed : this.#texts.get(file)!;
-      await writeFile(target, this.#withImports(text, file, copy, copied));
+      await writeFile(target, this.#rewriteImports(text, file, copy, copied));
     }
     await symlink(join('..', '..', 'wasm'), join(copy, 'wasm'));
     return copy;
@@ -83,8 +83,8 @@ export class Modules {
   }
 
   /** Redirects imports of modules that were not copied to the original build. */
-  #withImports(text: string, file: string, copy: string, copied: ReadonlySet<string>): string {
-    return text.replace(IMPORTED, (whole, before: string, quote: string, path: string) => {
+  #rewriteImports(text: string, file: string, copy: string, copied: ReadonlySet<string>): string {
+    return text.replace(RELATIVE_IMPORT, (whole, before: string, quote: string, path: string) => {
       const target = join(dirname(file), path);
       if (copied.has(target)) return whole;
       return `${before}${quote}${relative(dirname(join(copy, file)), join(this.build, target))}${quote}`;
@@ -92,6 +92,6 @@ export class Modules {
   }
 }
 
-export function uproot(copy: string): Promise<void> {
+export function removeMutant(copy: string): Promise<void> {
   return rm(copy, { recursive: true, force: true });
 }

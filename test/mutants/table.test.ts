@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { Modules, plantedText, uproot } from './plant.ts';
+import { ModuleGraph, mutatedSource, removeMutant } from './plant.ts';
 import { PLANTED_BUGS } from './planted.ts';
 
 const build = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
@@ -20,14 +20,14 @@ test('there are at least 24 bugs, each with a name of its own and a reason', () 
 
 for (const bug of PLANTED_BUGS) {
   test(`${bug.name} finds its place`, async () => {
-    const text = await plantedText(build, bug);
+    const text = await mutatedSource(build, bug);
     for (const { replace } of bug.edits) assert.ok(text.includes(replace));
   });
 }
 
 test('a copy has the bug and all that imports it, and shares the rest with the build', async () => {
   const bug = PLANTED_BUGS.find(({ name }) => name === 'retry-applied-twice')!;
-  const copy = await (await Modules.read(build)).plant({ ...bug, name: 'a-test-of-the-table' });
+  const copy = await (await ModuleGraph.read(build)).plant({ ...bug, name: 'a-test-of-the-table' });
   try {
     const load = (root: string, file: string): Promise<Record<string, unknown>> =>
       import(pathToFileURL(join(root, file)).href);
@@ -37,7 +37,7 @@ test('a copy has the bug and all that imports it, and shares the rest with the b
     assert.not(existsSync(join(copy, 'src/errors.js')));
     assert.not(existsSync(join(copy, 'src/storage/engine/engine.js')));
   } finally {
-    await uproot(copy);
+    await removeMutant(copy);
   }
 });
 

@@ -7,7 +7,7 @@ import { test } from '../suite.ts';
 
 const WINDOW_BYTES = 1000;
 
-interface Ends {
+interface StreamPair {
   readonly lab: BrokerLab;
   readonly near: BusStream;
   readonly far: BusStream;
@@ -25,7 +25,7 @@ function listen(stream: BusStream, told: string[], chunks: Uint8Array[]): void {
   stream.on('close', () => told.push('close'));
 }
 
-const scenario = (name: string, body: (ends: Ends) => Promise<void>): void =>
+const scenario = (name: string, body: (ends: StreamPair) => Promise<void>): void =>
   test(name, async () => {
     const lab = new BrokerLab(1);
     const broker = lab.broker({ maxPayloadBytes: 100, maxPendingBytes: 1024 * 1024 });

@@ -8,8 +8,8 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
 import { requireBinaries } from '../binaries.ts';
 import {
-  endAll,
-  endWithTest,
+  killAll,
+  killOnExit,
   localBasePort,
   signal,
   startLocal,
@@ -24,7 +24,7 @@ if (requireBinaries(['nats-server']) !== undefined) {
     const { command, endpoints } = await startLocal(3, data, await localBasePort(3), ['--transport', 'nats']);
     const line = await command.line(/over the NATS server at/);
     const [, address = '', pid = ''] = /at (\S+) \(pid (\d+)\)/.exec(line) ?? [];
-    endWithTest(Number(pid));
+    killOnExit(Number(pid));
     const byPort = await connect({ endpoints, keys: 'utf8' });
     const byNats = await connect({ nats: { servers: [address] }, keys: 'utf8' });
     await byNats.put('a', '1');
@@ -51,6 +51,6 @@ if (requireBinaries(['nats-server']) !== undefined) {
     );
   });
 
-  test.after(endAll);
+  test.after(killAll);
   test.run();
 }

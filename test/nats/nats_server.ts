@@ -4,14 +4,14 @@ import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { endWithTest } from '../end_to_end/processes.ts';
+import { killOnExit } from '../end_to_end/processes.ts';
 import { until } from '../waiting.ts';
 
 export class NatsServer {
   readonly #binary: string;
   readonly #folder = mkdtempSync(join(tmpdir(), 'kvorum-nats-'));
   readonly #config: string;
-  readonly #started: (pid: number) => void;
+  readonly #onStarted: (pid: number) => void;
   #child: ChildProcess | undefined;
   #port = -1;
 
@@ -19,7 +19,7 @@ export class NatsServer {
   constructor(binary: string, config = '', started: (pid: number) => void = () => undefined) {
     this.#binary = binary;
     this.#config = config;
-    this.#started = started;
+    this.#onStarted = started;
   }
 
   static async start(binary: string, config = ''): Promise<NatsServer> {
@@ -48,8 +48,8 @@ export class NatsServer {
     const child = spawn(this.#binary, args, { stdio: ['ignore', 'ignore', 'pipe'] });
     this.#child = child;
     if (child.pid !== undefined) {
-      endWithTest(child.pid);
-      this.#started(child.pid);
+      killOnExit(child.pid);
+      this.#onStarted(child.pid);
     }
     let log = '';
     child.stderr.on('data', (chunk) => {

@@ -15,7 +15,7 @@ import { type Server, startServer } from '../../src/server.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAllWithin, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAllWithGrace, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
@@ -80,7 +80,7 @@ if (binaries !== undefined) {
       await store.put('a', 'x'.repeat(3_000_000));
       assert.is((await store.get('a'))?.length, 3_000_000);
       await store.close();
-      for (const logger of nodes.loggers) assert.not.match(logger.of('warn').join(), /ermission/);
+      for (const logger of nodes.loggers) assert.not.match(logger.messagesAt('warn').join(), /ermission/);
     } finally {
       await nodes.stop();
       await nats.stop();
@@ -99,7 +99,7 @@ if (binaries !== undefined) {
       new StreamTransport({
         id: 1,
         clusterId: nodes.servers[0]!.clusterId,
-        ways: [new NatsConnector({ bus, cluster: 'main', name, ports })],
+        connectors: [new NatsConnector({ bus, cluster: 'main', name, ports })],
         ports,
         handshakeTimeoutMs: 500,
         onEvent: (event) => {
@@ -136,7 +136,7 @@ if (binaries !== undefined) {
     const nodes = await startNodes(() => ({ servers: nats.address, user: 'a', password: 'changed' }));
     try {
       const refused = (): boolean =>
-        nodes.loggers.every((logger) => /authorization/i.test(logger.of('warn').join()));
+        nodes.loggers.every((logger) => /authorization/i.test(logger.messagesAt('warn').join()));
       await until(refused, 'every node says why');
       const options = { servers: [nats.address], user: 'a', password: 'wrong' };
       const failure = await failureOf(connect({ nats: options, timeoutMs: 1_000 }));
@@ -151,6 +151,6 @@ if (binaries !== undefined) {
     }
   });
 
-  test.after(() => endAllWithin(5_000));
+  test.after(() => killAllWithGrace(5_000));
   test.run();
 }

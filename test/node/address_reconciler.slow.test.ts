@@ -20,7 +20,7 @@ const HOSTS: Readonly<Record<string, readonly string[]>> = {
   client: ['10.0.0.2'],
 };
 
-const started: AddressReconciler[] = [];
+const reconcilers: AddressReconciler[] = [];
 
 async function start(
   { node }: LabNode,
@@ -30,12 +30,12 @@ async function start(
   const logger = new RecordedLogger();
   const resolve = async (host: string): Promise<readonly string[]> => HOSTS[host] ?? [host];
   const own = new AddressReconciler({ node, addresses, ports: testPorts, logger, resolve, leaderWaitMs });
-  started.push(own);
+  reconcilers.push(own);
   await own.start();
   return logger;
 }
 
-async function recorded(lab: ClusterLab, id: number): Promise<[string, string]> {
+async function recordedAddresses(lab: ClusterLab, id: number): Promise<[string, string]> {
   const { members } = await (await lab.leader()).node.service.members();
   const { peerAddress, clientAddress } = members.find((member) => member.id === id)!;
   return [peerAddress, clientAddress];
@@ -44,8 +44,8 @@ async function recorded(lab: ClusterLab, id: number): Promise<[string, string]> 
 test('a node that is alone puts its new addresses on record before it is reached by anybody', () =>
   withLab(1, async (lab) => {
     const logger = await start(lab.node(1), { peerAddress: 'new:1', clientAddress: '0.0.0.0:2' });
-    assert.equal(await recorded(lab, 1), ['new:1', '0.0.0.0:2']);
-    assert.equal(logger.of('warn'), []);
+    assert.equal(await recordedAddresses(lab, 1), ['new:1', '0.0.0.0:2']);
+    assert.equal(logger.messagesAt('warn'), []);
     const before = lab.node(1).node.service.status().commitIndex;
     await start(lab.node(1), { peerAddress: 'new:1', clientAddress: '0.0.0.0:2' });
     assert.is(
@@ -59,14 +59,17 @@ test('a node with a vote beside learners decides alone, too, and keeps its host 
   withLab(1, async (lab) => {
     await lab.join(lab.node(1));
     await start(lab.node(1), { peerAddress: '0.0.0.0:5', clientAddress: 'client:7' });
-    await until(async () => (await recorded(lab, 1)).join() === 'memory:5,client:7', 'the new record');
+    await until(
+      async () => (await recordedAddresses(lab, 1)).join() === 'memory:5,client:7',
+      'the new record',
+    );
   }));
 
 test('a member of several logs one warning, with both addresses and the command, and changes nothing', () =>
   withLab(2, async (lab) => {
     const logger = await start(lab.node(2), { peerAddress: 'memory:22', clientAddress: '10.0.0.3:2' });
-    await until(() => logger.of('warn').length > 0, 'the warning');
-    const [warning, ...more] = logger.of('warn');
+    await until(() => logger.messagesAt('warn').length > 0, 'the warning');
+    const [warning, ...more] = logger.messagesAt('warn');
     assert.equal(more, []);
     for (const part of [
       'memory:2 ',
@@ -74,7 +77,7 @@ test('a member of several logs one warning, with both addresses and the command,
       'member update 2 --peer-advertise memory:22 --advertise 10.0.0.3:2',
     ])
       assert.ok(warning!.includes(part), `${part} in ${warning}`);
-    assert.equal(await recorded(lab, 2), ['memory:2', 'client:2']);
+    assert.equal(await recordedAddresses(lab, 2), ['memory:2', 'client:2']);
   }));
 
 test('names, spellings and wildcards that lead to the place on record are no difference', () =>
@@ -86,10 +89,11 @@ test('names, spellings and wildcards that lead to the place on record are no dif
     ];
     const quiet = await Promise.all(nothingNew.map((addresses) => start(lab.node(2), addresses)));
     for (const logger of quiet) await until(() => logger.lines.length > 0, 'the comparison');
-    for (const logger of quiet) assert.match(logger.of('debug')[0]!, /where the cluster has it on record/);
+    for (const logger of quiet)
+      assert.match(logger.messagesAt('debug')[0]!, /where the cluster has it on record/);
     const last = await start(lab.node(2), { peerAddress: '0.0.0.0:3', clientAddress: '0.0.0.0:2' });
-    await until(() => last.of('warn').length > 0, 'the warning about the port');
-    assert.match(last.of('warn')[0]!, /--peer-advertise memory:3 --advertise client:2/);
+    await until(() => last.messagesAt('warn').length > 0, 'the warning about the port');
+    assert.match(last.messagesAt('warn')[0]!, /--peer-advertise memory:3 --advertise client:2/);
   }));
 
 test('a node that no leader reaches says where the others look for it', () =>
@@ -104,9 +108,18 @@ test('a node that no leader reaches says where the others look for it', () =>
       50,
     );
     const moved = await start(lab.node(id), { peerAddress: 'moved:1', clientAddress: `client:${id}` }, 50);
-    await until(() => same.of('warn').length + moved.of('warn').length === 2, 'both warnings');
-    assert.match(same.of('warn')[0]!, new RegExp(`no leader has reached this node .* at memory:${id}`));
-    assert.match(moved.of('warn')[0]!, /member update . --peer-advertise moved:1 .*old address again/);
+    await until(
+      () => same.messagesAt('warn').length + moved.messagesAt('warn').length === 2,
+      'both warnings',
+    );
+    assert.match(
+      same.messagesAt('warn')[0]!,
+      new RegExp(`no leader has reached this node .* at memory:${id}`),
+    );
+    assert.match(
+      moved.messagesAt('warn')[0]!,
+      /member update . --peer-advertise moved:1 .*old address again/,
+    );
   }));
 
 test('a second member is told a host in place of the wildcard of the first, or is refused with the flags to use', () =>
@@ -121,7 +134,7 @@ test('a second member is told a host in place of the wildcard of the first, or i
     assert.match(refusal.message, /0\.0\.0\.0:1.*--peer-advertise HOST:PORT and --advertise HOST:PORT/);
     assert.is(await codeOf(service.memberAdd({ ...second, peerAddress: '[::]:1' })), 'INVALID_ARGUMENT');
     await service.memberAdd(second, { reachedAt: '::ffff:10.0.0.1' });
-    assert.equal(await recorded(lab, 1), ['10.0.0.1:1', '10.0.0.1:2']);
+    assert.equal(await recordedAddresses(lab, 1), ['10.0.0.1:1', '10.0.0.1:2']);
     assert.is(await codeOf(service.memberUpdate(2, '0.0.0.0:1')), 'INVALID_ARGUMENT');
   }));
 
@@ -131,12 +144,12 @@ test('both addresses of a member change at once, and a stand-in for the one of c
     // Add the member as an etcd client would, with only one address.
     const { id } = await service.memberAdd({ peerAddress: 'a:1', clientAddress: 'a:1' });
     await service.memberUpdate(id, 'a:2');
-    assert.equal(await recorded(lab, id), ['a:2', 'a:2']);
+    assert.equal(await recordedAddresses(lab, id), ['a:2', 'a:2']);
     await service.memberUpdate(id, { peerAddress: 'b:1', clientAddress: 'b:2' });
-    assert.equal(await recorded(lab, id), ['b:1', 'b:2']);
+    assert.equal(await recordedAddresses(lab, id), ['b:1', 'b:2']);
     await service.memberUpdate(id, { clientAddress: 'c:2' });
     await service.memberUpdate(id, 'c:1');
-    assert.equal(await recorded(lab, id), ['c:1', 'c:2']);
+    assert.equal(await recordedAddresses(lab, id), ['c:1', 'c:2']);
     assert.is(await codeOf(service.memberUpdate(id, { clientAddress: 'nowhere' })), 'INVALID_ARGUMENT');
   }));
 
@@ -147,14 +160,14 @@ test('a node that does not lead passes on new addresses, one or both', () =>
     const third = [1, 2, 3].find((id) => id !== leader.id && id !== asked.id)!;
     const service: Service = asked.node.service;
     await service.memberUpdate(third, { clientAddress: 'c:1' });
-    assert.equal(await recorded(lab, third), [`memory:${third}`, 'c:1']);
+    assert.equal(await recordedAddresses(lab, third), [`memory:${third}`, 'c:1']);
     await service.memberUpdate(third, { peerAddress: 'p:1', clientAddress: 'c:2' });
-    assert.equal(await recorded(lab, third), ['p:1', 'c:2']);
+    assert.equal(await recordedAddresses(lab, third), ['p:1', 'c:2']);
     assert.is(await codeOf(service.memberUpdate(9, { clientAddress: 'c:1' })), 'MEMBER_NOT_FOUND');
   }));
 
 test.after(() => {
-  for (const own of started) own.stop();
+  for (const own of reconcilers) own.stop();
 });
 
 test.run();

@@ -22,7 +22,7 @@ useVirtualTime();
 const AS_ROOT: CallOptions = { identity: INTERNAL_IDENTITY };
 const ALARM = { type: 'corrupt', member: 9, byNode: false } as const;
 const LIMITS = { maxBytes: 0, maxKeys: 100, maxRequestsPerSecond: 0 };
-const NOBODY = 99;
+const UNKNOWN_MEMBER_ID = 99;
 
 /** Each call either changes little or fails for a reason other than a missing permission. */
 const CALLS: Record<AdministrationCall, (service: Service, options: CallOptions) => Promise<unknown>> = {
@@ -33,10 +33,10 @@ const CALLS: Record<AdministrationCall, (service: Service, options: CallOptions)
   'auth.roles': ({ auth }, options) => auth.roles(options),
   memberAdd: (service, options) =>
     service.memberAdd({ peerAddress: 'memory:1', clientAddress: 'client:1' }, options),
-  memberPromote: (service, options) => service.memberPromote(NOBODY, options),
+  memberPromote: (service, options) => service.memberPromote(UNKNOWN_MEMBER_ID, options),
   memberUpdate: (service, options) => service.memberUpdate(1, 'memory:1', options),
-  memberRemove: (service, options) => service.memberRemove(NOBODY, options),
-  moveLeader: (service, options) => service.moveLeader(NOBODY, options),
+  memberRemove: (service, options) => service.memberRemove(UNKNOWN_MEMBER_ID, options),
+  moveLeader: (service, options) => service.moveLeader(UNKNOWN_MEMBER_ID, options),
   snapshot: (service, options) => service.snapshot(options),
   archiveLog: (service, options) =>
     service.archiveLog({ from: 1, archived: 0, maxBytes: 1, waitMs: 0, reader: 'test' }, options),
@@ -57,7 +57,7 @@ const COMMANDS: readonly (readonly [AdminAction, Command])[] = [
   ['quotas', { type: 'quota', prefix: key('q'), limits: LIMITS }],
 ];
 
-async function changes(service: Service, ...requests: AuthRequest[]): Promise<void> {
+async function applyAuthChanges(service: Service, ...requests: AuthRequest[]): Promise<void> {
   for (const request of requests) await service.auth.change(request, AS_ROOT);
 }
 
@@ -67,13 +67,13 @@ const userWith = (name: string, ...grants: AdminAction[]): AuthRequest[] => [
   { type: 'userGrantRole', user: name, role: name },
   ...grants.map((action): AuthRequest => ({ type: 'roleGrant', role: name, grant: actionGrant(action) })),
 ];
-const ENABLED: AuthRequest[] = [
+const ENABLE_AUTH_REQUESTS: AuthRequest[] = [
   { type: 'userAdd', user: 'root', password: 'r' },
   { type: 'userGrantRole', user: 'root', role: 'root' },
   { type: 'enable' },
 ];
 
-const sends = async (service: Service, command: Command, options: CallOptions): Promise<void> => {
+const sendCommand = async (service: Service, command: Command, options: CallOptions): Promise<void> => {
   const result = await service.write(encodeCommand(command), options);
   if (result.type === 'failed') throw new KvError(result.code, result.message);
 };
@@ -84,10 +84,10 @@ test('each action allows its calls on every node, and no other', async () => {
     const leader = await lab.leader();
     const follower = lab.node((leader.id % 3) + 1);
     const all = { kind: 'readwrite', key: Uint8Array.of(1), end: Uint8Array.of(2) } as const;
-    await changes(leader.node.service, { type: 'roleAdd', role: 'plain' }, ...userWith('keys'));
-    await changes(leader.node.service, { type: 'roleGrant', role: 'keys', grant: all });
-    for (const action of ACTIONS) await changes(leader.node.service, ...userWith(action, action));
-    await changes(leader.node.service, ...ENABLED);
+    await applyAuthChanges(leader.node.service, { type: 'roleAdd', role: 'plain' }, ...userWith('keys'));
+    await applyAuthChanges(leader.node.service, { type: 'roleGrant', role: 'keys', grant: all });
+    for (const action of ACTIONS) await applyAuthChanges(leader.node.service, ...userWith(action, action));
+    await applyAuthChanges(leader.node.service, ...ENABLE_AUTH_REQUESTS);
     for (const user of [...ACTIONS, 'keys']) {
       const { identity } = await follower.node.service.auth.authenticate(user, 'p');
       for (const { id, node } of [leader, follower]) {
@@ -97,10 +97,10 @@ test('each action allows its calls on every node, and no other', async () => {
           assert.is(refused, CALL_PERMISSIONS[call as AdministrationCall] !== user, about(call));
         }
         for (const [action, command] of COMMANDS) {
-          const refused = (await codeOf(() => sends(node.service, command, { identity }))) !== 'fine';
+          const refused = (await codeOf(() => sendCommand(node.service, command, { identity }))) !== 'fine';
           assert.is(refused, action !== user, about(command.type));
         }
-        const own = await codeOf(() => sends(node.service, write(put('k', 'v')), { identity }));
+        const own = await codeOf(() => sendCommand(node.service, write(put('k', 'v')), { identity }));
         assert.is(own, user === 'keys' ? 'fine' : 'PERMISSION_DENIED', about('a write'));
         assert.equal((await node.service.auth.role(user, { identity })).name, user, 'their own role');
       }
@@ -117,7 +117,7 @@ test('an action holds from its grant to its end, on every node; who manages user
   try {
     const serviceOf = (id: number): Service => lab.node(id).node.service;
     const [one, two, three] = [serviceOf(1), serviceOf(2), serviceOf(3)];
-    await changes(one, ...userWith('eve', 'users'), ...userWith('ops'), ...ENABLED);
+    await applyAuthChanges(one, ...userWith('eve', 'users'), ...userWith('ops'), ...ENABLE_AUTH_REQUESTS);
     const { identity: eve } = await one.auth.authenticate('eve', 'p');
     const { identity: ops } = await one.auth.authenticate('ops', 'p');
     for (let round = 0; round < 5; round++) {
@@ -125,7 +125,7 @@ test('an action holds from its grant to its end, on every node; who manages user
         await codeOf(() => two.compact({ revision: 0, physical: false }, { identity: ops })),
         'PERMISSION_DENIED',
       );
-      await changes(one, { type: 'roleGrant', role: 'ops', grant: actionGrant('compaction') });
+      await applyAuthChanges(one, { type: 'roleGrant', role: 'ops', grant: actionGrant('compaction') });
       for (const service of [three, two, one])
         assert.is(
           await codeOf(() => service.compact({ revision: 0, physical: false }, { identity: ops })),
@@ -148,8 +148,12 @@ test('an action holds from its grant to its end, on every node; who manages user
     await three.auth.change({ type: 'userAdd', user: 'new', password: 'n' }, asEve);
     const all = { kind: 'readwrite', key: Uint8Array.of(1), end: Uint8Array.of(2) } as const;
     await three.auth.change({ type: 'roleGrant', role: 'eve', grant: all }, asEve);
-    assert.is(await codeOf(() => sends(one, write(put('k', 'v')), asEve)), 'fine', 'keys are theirs to give');
-    assert.is(await codeOf(() => one.memberRemove(NOBODY, asEve)), 'PERMISSION_DENIED');
+    assert.is(
+      await codeOf(() => sendCommand(one, write(put('k', 'v')), asEve)),
+      'fine',
+      'keys are theirs to give',
+    );
+    assert.is(await codeOf(() => one.memberRemove(UNKNOWN_MEMBER_ID, asEve)), 'PERMISSION_DENIED');
   } finally {
     await lab.stop();
   }

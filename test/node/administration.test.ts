@@ -77,7 +77,7 @@ test('an unknown action is refused with those that there are', () => {
  * Builds an auth table in which eve manages users and backups, ops manages members, admin has the root role,
  * and ann can only access keys.
  */
-function table(): AuthTable {
+function createAuthTable(): AuthTable {
   const auth = new AuthTable(() => true);
   const grants: Record<string, readonly Grant[]> = {
     managing: [actionGrant('users'), actionGrant('backup')],
@@ -101,25 +101,25 @@ function table(): AuthTable {
   return auth;
 }
 
-const passwordOf = (user: string): AuthChange => ({
+const changePassword = (user: string): AuthChange => ({
   type: 'userChangePassword',
   user,
   passwordHash: undefined,
 });
-const giving = (user: string, role: string): AuthChange => ({ type: 'userGrantRole', user, role });
-const taking = (user: string, role: string): AuthChange => ({ type: 'userRevokeRole', user, role });
+const grantRole = (user: string, role: string): AuthChange => ({ type: 'userGrantRole', user, role });
+const revokeRole = (user: string, role: string): AuthChange => ({ type: 'userRevokeRole', user, role });
 
 test('who manages users changes users, roles and rights to keys', () => {
-  const auth = table();
+  const auth = createAuthTable();
   const allowed: AuthChange[] = [
     { type: 'userAdd', user: 'new', passwordHash: undefined },
     { type: 'userDelete', user: 'ann' },
     { type: 'userDelete', user: 'ops' },
-    passwordOf('ann'),
-    passwordOf('eve'),
-    giving('eve', 'all'),
-    giving('ann', 'backup'),
-    taking('ops', 'members'),
+    changePassword('ann'),
+    changePassword('eve'),
+    grantRole('eve', 'all'),
+    grantRole('ann', 'backup'),
+    revokeRole('ops', 'members'),
     { type: 'roleAdd', role: 'new' },
     { type: 'roleDelete', role: 'members' },
     { type: 'roleGrant', role: 'managing', grant: { kind: 'readwrite', key: key('a'), end: undefined } },
@@ -131,18 +131,18 @@ test('who manages users changes users, roles and rights to keys', () => {
 });
 
 test('who manages users reaches neither root nor an action that they lack', () => {
-  const auth = table();
+  const auth = createAuthTable();
   const refused: AuthChange[] = [
     { type: 'enable', secret: new Uint8Array(32) },
     { type: 'disable' },
     { type: 'userDelete', user: 'admin' },
-    passwordOf('root'),
-    passwordOf('admin'),
-    passwordOf('ops'),
-    giving('eve', 'root'),
-    giving('admin', 'all'),
-    giving('eve', 'members'),
-    taking('admin', 'root'),
+    changePassword('root'),
+    changePassword('admin'),
+    changePassword('ops'),
+    grantRole('eve', 'root'),
+    grantRole('admin', 'all'),
+    grantRole('eve', 'members'),
+    revokeRole('admin', 'root'),
     { type: 'roleAdd', role: 'root' },
     { type: 'roleDelete', role: 'root' },
     { type: 'roleGrant', role: 'managing', grant: actionGrant('members') },
@@ -155,7 +155,7 @@ test('who manages users reaches neither root nor an action that they lack', () =
 });
 
 test('a right to all keys covers no action', () => {
-  const { write, read } = table().permissionsOf('ann');
+  const { write, read } = createAuthTable().permissionsOf('ann');
   assert.ok(write.coversRange(Uint8Array.of(1), Uint8Array.of(2)));
   for (const action of ACTIONS) {
     assert.not.ok(write.coversKey(actionKey(action)));

@@ -4,7 +4,7 @@ import { ArchiveHold, HOLD_MS } from '../../src/node/background/archive_hold.ts'
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
-async function lab(disk = new MemoryDisk()) {
+async function setUp(disk = new MemoryDisk()) {
   const state = { nowMs: 0, logBytes: 10, warnings: [] as string[] };
   await disk.makeDirectory('node');
   const hold = new ArchiveHold({
@@ -23,7 +23,7 @@ async function lab(disk = new MemoryDisk()) {
 }
 
 test('entries are kept for the slowest backup, until it was silent for long', async () => {
-  const { hold, state, round } = await lab();
+  const { hold, state, round } = await setUp();
   assert.is(await round(), 0, 'before the disk was looked at');
   assert.is(await round(), undefined);
   hold.recordProgress('a', 7);
@@ -39,7 +39,7 @@ test('entries are kept for the slowest backup, until it was silent for long', as
 });
 
 test('a log that has grown too long is cut all the same, and that is said once', async () => {
-  const { hold, state, round } = await lab();
+  const { hold, state, round } = await setUp();
   hold.recordProgress('a', 7);
   await round();
   state.logBytes = 101;
@@ -50,12 +50,12 @@ test('a log that has grown too long is cut all the same, and that is said once',
 });
 
 test('after a restart the log is kept until the backup has found the node again', async () => {
-  const { disk, hold, round } = await lab();
+  const { disk, hold, round } = await setUp();
   await round();
   hold.recordProgress('a', 7);
   await round();
   assert.ok(await disk.exists('node/log.archived'));
-  const again = await lab(disk);
+  const again = await setUp(disk);
   assert.equal([await again.round(), await again.round()], [0, 0]);
   again.state.nowMs = HOLD_MS;
   again.hold.recordProgress('a', 8);

@@ -25,7 +25,7 @@ useVirtualTime();
 const ROOT_CALL: CallOptions = { identity: INTERNAL_IDENTITY };
 const READ = { level: 'linearizable', minRevision: 0, revision: 0 } as const;
 
-async function writes(service: Service, identity: Identity | undefined, ...operations: Operation[]) {
+async function writeAs(service: Service, identity: Identity | undefined, ...operations: Operation[]) {
   const [one] = operations;
   const command = operations.length === 1 && one?.type === 'put' ? write(one) : txn(operations);
   const result = await service.write(encodeCommand(command), { identity });
@@ -33,7 +33,7 @@ async function writes(service: Service, identity: Identity | undefined, ...opera
   return result;
 }
 
-async function changes(service: Service, ...requests: AuthRequest[]): Promise<void> {
+async function applyAuthChanges(service: Service, ...requests: AuthRequest[]): Promise<void> {
   for (const request of requests) await service.auth.change(request, ROOT_CALL);
 }
 
@@ -45,7 +45,7 @@ const USERS: AuthRequest[] = [
   { type: 'userGrantRole', user: 'ann', role: 'app' },
   { type: 'roleGrant', role: 'app', grant: { kind: 'readwrite', key: key('a'), end: key('b') } },
 ];
-const ENABLED: AuthRequest[] = [...USERS, { type: 'enable' }];
+const ENABLE_AUTH_REQUESTS: AuthRequest[] = [...USERS, { type: 'enable' }];
 
 test('on every node: nobody without a name, each within their rights, root everything', async () => {
   const lab = await ClusterLab.start(3);
@@ -54,18 +54,18 @@ test('on every node: nobody without a name, each within their rights, root every
     const serviceOf = (id: number): Service => lab.node(id).node.service;
     const [one, two, three] = [serviceOf(1), serviceOf(2), serviceOf(3)];
     assert.is(await codeOf(() => one.auth.authenticate('ann', 'pa')), 'AUTH_NOT_ENABLED');
-    await writes(one, undefined, put('z', 'before'));
-    await changes(two, ...ENABLED);
+    await writeAs(one, undefined, put('z', 'before'));
+    await applyAuthChanges(two, ...ENABLE_AUTH_REQUESTS);
     assert.is(await codeOf(() => one.auth.authenticate('ann', 'wrong')), 'AUTH_FAILED');
     assert.is(await codeOf(() => one.auth.authenticate('nobody', 'pa')), 'AUTH_FAILED');
     const { token, identity: ann } = await one.auth.authenticate('ann', 'pa');
     const { identity: root } = await three.auth.authenticate('root', 'secret');
     for (const service of [one, two, three]) {
-      assert.is(await codeOf(() => writes(service, undefined, put('a1', ''))), 'USER_EMPTY');
-      assert.is(await codeOf(() => writes(service, ann, put('a1', ''))), 'fine');
-      assert.is(await codeOf(() => writes(service, ann, put('b', ''))), 'PERMISSION_DENIED');
-      assert.is(await codeOf(() => writes(service, ann, put('a1', ''), range('z'))), 'PERMISSION_DENIED');
-      assert.is(await codeOf(() => writes(service, root, put('b', ''))), 'fine');
+      assert.is(await codeOf(() => writeAs(service, undefined, put('a1', ''))), 'USER_EMPTY');
+      assert.is(await codeOf(() => writeAs(service, ann, put('a1', ''))), 'fine');
+      assert.is(await codeOf(() => writeAs(service, ann, put('b', ''))), 'PERMISSION_DENIED');
+      assert.is(await codeOf(() => writeAs(service, ann, put('a1', ''), range('z'))), 'PERMISSION_DENIED');
+      assert.is(await codeOf(() => writeAs(service, root, put('b', ''))), 'fine');
       assert.is(await codeOf(() => service.get({ ...READ, key: key('a1') }, { identity: ann })), 'fine');
       assert.is(
         await codeOf(() => service.get({ ...READ, key: key('z') }, { identity: ann })),
@@ -108,7 +108,7 @@ test('users and roles are shown to root, and to the users themselves', async () 
   const lab = await ClusterLab.start(1);
   try {
     const { service } = lab.node(1).node;
-    await changes(service, ...ENABLED, { type: 'roleAdd', role: 'other' });
+    await applyAuthChanges(service, ...ENABLE_AUTH_REQUESTS, { type: 'roleAdd', role: 'other' });
     const { identity: ann } = await service.auth.authenticate('ann', 'pa');
     const asAnn = { identity: ann };
     assert.equal(await service.auth.user('ann', asAnn), { name: 'ann', roles: ['app'] });
@@ -131,7 +131,7 @@ test('users and roles are shown to root, and to the users themselves', async () 
     assert.is(await codeOf(() => service.auth.user('nobody', ROOT_CALL)), 'USER_NOT_FOUND');
     assert.is(await codeOf(() => service.auth.role('nobody', ROOT_CALL)), 'ROLE_NOT_FOUND');
     assert.is(
-      await codeOf(() => changes(service, { type: 'userAdd', user: 'ann', password: '' })),
+      await codeOf(() => applyAuthChanges(service, { type: 'userAdd', user: 'ann', password: '' })),
       'USER_EXISTS',
     );
     const beyond: AuthRequest = {
@@ -139,7 +139,11 @@ test('users and roles are shown to root, and to the users themselves', async () 
       role: 'app',
       grant: { kind: 'read', key: Uint8Array.of(0), end: Uint8Array.of(2) },
     };
-    assert.is(await codeOf(() => changes(service, beyond)), 'INVALID_ARGUMENT', 'the keys of users only');
+    assert.is(
+      await codeOf(() => applyAuthChanges(service, beyond)),
+      'INVALID_ARGUMENT',
+      'the keys of users only',
+    );
   } finally {
     await lab.stop();
   }
@@ -150,7 +154,7 @@ test('a watch outlives its token, whoever else gets other rights meanwhile', asy
   try {
     const { node, ports } = lab.node(1);
     const { service } = node;
-    await changes(service, ...ENABLED);
+    await applyAuthChanges(service, ...ENABLE_AUTH_REQUESTS);
     const { identity } = await service.auth.authenticate('ann', 'pa');
     const expiresAtMs = ports.clock.wallMs() + 300;
     const seen: string[] = [];
@@ -164,8 +168,8 @@ test('a watch outlives its token, whoever else gets other rights meanwhile', asy
     const request = { start: key('a'), end: key('b'), fromRevision: 0, prevKv: false };
     await service.watch(request, sink, { identity: { ...identity, expiresAtMs } });
     while (ports.clock.wallMs() <= expiresAtMs) await sleep(50);
-    await changes(service, { type: 'roleAdd', role: 'other' });
-    await writes(service, INTERNAL_IDENTITY, put('a1', ''));
+    await applyAuthChanges(service, { type: 'roleAdd', role: 'other' });
+    await writeAs(service, INTERNAL_IDENTITY, put('a1', ''));
     await until(() => seen.length > 0, 'the watch to tell');
     assert.equal(seen, ['a1']);
   } finally {
@@ -178,31 +182,31 @@ test('another password, another user of the name, or a token too old: authentica
   try {
     const { node, ports } = lab.node(1);
     const { service } = node;
-    await changes(service, ...ENABLED);
+    await applyAuthChanges(service, ...ENABLE_AUTH_REQUESTS);
     const first = await service.auth.authenticate('ann', 'pa');
-    await changes(service, { type: 'userChangePassword', user: 'ann', password: 'pb' });
-    assert.is(await codeOf(() => writes(service, first.identity, put('a', ''))), 'UNAUTHENTICATED');
+    await applyAuthChanges(service, { type: 'userChangePassword', user: 'ann', password: 'pb' });
+    assert.is(await codeOf(() => writeAs(service, first.identity, put('a', ''))), 'UNAUTHENTICATED');
     assert.is(await codeOf(() => service.auth.identify(first.token)), 'UNAUTHENTICATED');
     assert.is(await codeOf(() => service.auth.authenticate('ann', 'pa')), 'AUTH_FAILED');
     const second = await service.auth.authenticate('ann', 'pb');
     const byCertificate = service.auth.identifyCertificate('ann');
     assert.equal(byCertificate, { ...second.identity, expiresAtMs: 0 }, 'the user as she is now');
-    assert.is(await codeOf(() => writes(service, second.identity, put('a', ''))), 'fine');
+    assert.is(await codeOf(() => writeAs(service, second.identity, put('a', ''))), 'fine');
     const late = { ...second.identity, expiresAtMs: ports.clock.wallMs() - 1 };
-    assert.is(await codeOf(() => writes(service, late, put('a', ''))), 'UNAUTHENTICATED');
+    assert.is(await codeOf(() => writeAs(service, late, put('a', ''))), 'UNAUTHENTICATED');
     const forged = signToken(new Uint8Array(32), second.identity);
     assert.is(await codeOf(() => service.auth.identify(forged)), 'UNAUTHENTICATED');
-    await changes(service, { type: 'userChangePassword', user: 'ann', password: undefined });
+    await applyAuthChanges(service, { type: 'userChangePassword', user: 'ann', password: undefined });
     assert.is(
       await codeOf(() => service.auth.authenticate('ann', '')),
       'AUTH_FAILED',
       'no password, no entry',
     );
-    await changes(service, { type: 'userDelete', user: 'ann' });
-    assert.is(await codeOf(() => writes(service, second.identity, put('a', ''))), 'UNAUTHENTICATED');
+    await applyAuthChanges(service, { type: 'userDelete', user: 'ann' });
+    assert.is(await codeOf(() => writeAs(service, second.identity, put('a', ''))), 'UNAUTHENTICATED');
     assert.is(await codeOf(() => service.auth.identifyCertificate('ann')), 'UNAUTHENTICATED');
-    await changes(service, { type: 'disable' });
-    assert.is(await codeOf(() => writes(service, undefined, put('q', ''))), 'fine');
+    await applyAuthChanges(service, { type: 'disable' });
+    assert.is(await codeOf(() => writeAs(service, undefined, put('q', ''))), 'fine');
     assert.is(service.auth.identifyCertificate('ann'), undefined, 'certificates name nobody now');
     assert.is(service.auth.identify(second.token), undefined, 'tokens say nothing now');
   } finally {
@@ -213,26 +217,26 @@ test('another password, another user of the name, or a token too old: authentica
 test('writes go on while rights that do not concern them change', async () => {
   const lab = await ClusterLab.start(3);
   try {
-    await changes(lab.node(1).node.service, ...ENABLED);
+    await applyAuthChanges(lab.node(1).node.service, ...ENABLE_AUTH_REQUESTS);
     const { identity } = await lab.node(2).node.service.auth.authenticate('ann', 'pa');
     let going = true;
     const writing = [1, 2, 3].map(async (id) => {
-      for (let i = 0; going; i++) await writes(lab.node(id).node.service, identity, put(`a${id}`, `${i}`));
+      for (let i = 0; going; i++) await writeAs(lab.node(id).node.service, identity, put(`a${id}`, `${i}`));
     });
     const { service } = lab.node(3).node;
-    for (let i = 0; i < 30; i++) await changes(service, { type: 'roleAdd', role: `r${i}` });
+    for (let i = 0; i < 30; i++) await applyAuthChanges(service, { type: 'roleAdd', role: `r${i}` });
     going = false;
     await Promise.all(writing);
     // A change that affects the user applies to every write that starts after it.
-    await changes(service, { type: 'userRevokeRole', user: 'ann', role: 'app' });
+    await applyAuthChanges(service, { type: 'userRevokeRole', user: 'ann', role: 'app' });
     for (const id of [1, 2, 3])
       assert.is(
-        await codeOf(() => writes(lab.node(id).node.service, identity, put('a', ''))),
+        await codeOf(() => writeAs(lab.node(id).node.service, identity, put('a', ''))),
         'PERMISSION_DENIED',
       );
-    await changes(service, { type: 'userGrantRole', user: 'ann', role: 'app' });
+    await applyAuthChanges(service, { type: 'userGrantRole', user: 'ann', role: 'app' });
     for (const id of [1, 2, 3])
-      assert.is(await codeOf(() => writes(lab.node(id).node.service, identity, put('a', ''))), 'fine');
+      assert.is(await codeOf(() => writeAs(lab.node(id).node.service, identity, put('a', ''))), 'fine');
   } finally {
     await lab.stop();
   }
@@ -242,7 +246,7 @@ test('a watch ends when its right ends, before anything that comes after is deli
   const lab = await ClusterLab.start(1);
   try {
     const { service } = lab.node(1).node;
-    await changes(service, ...USERS);
+    await applyAuthChanges(service, ...USERS);
     const heard: string[] = [];
     const ended: string[] = [];
     const watch = (name: string, from: string, to: string | undefined, identity: Identity | undefined) =>
@@ -258,7 +262,7 @@ test('a watch ends when its right ends, before anything that comes after is deli
         { identity },
       );
     await watch('nobody', 'a', undefined, undefined);
-    await changes(service, { type: 'enable' });
+    await applyAuthChanges(service, { type: 'enable' });
     assert.equal(ended, ['nobody USER_EMPTY'], 'nobody may watch once rights are enforced');
     const { identity: ann } = await service.auth.authenticate('ann', 'pa');
     assert.is(await codeOf(() => watch('x', 'a', 'c', ann)), 'PERMISSION_DENIED');
@@ -267,13 +271,13 @@ test('a watch ends when its right ends, before anything that comes after is deli
     const cancelled = await watch('gone', 'a', 'b', ann);
     await watch('root', 'a', 'b', INTERNAL_IDENTITY);
     cancelled.cancel();
-    await writes(service, INTERNAL_IDENTITY, put('a', '1'));
+    await writeAs(service, INTERNAL_IDENTITY, put('a', '1'));
     // Both are proposed in the same event loop turn, so they may be applied together.
     await Promise.all([
-      changes(service, { type: 'roleRevoke', role: 'app', key: key('a'), end: key('b') }),
-      writes(service, INTERNAL_IDENTITY, put('a', '2')),
+      applyAuthChanges(service, { type: 'roleRevoke', role: 'app', key: key('a'), end: key('b') }),
+      writeAs(service, INTERNAL_IDENTITY, put('a', '2')),
     ]);
-    await writes(service, INTERNAL_IDENTITY, put('a', '3'));
+    await writeAs(service, INTERNAL_IDENTITY, put('a', '3'));
     await until(() => heard.includes('root 3'), 'the last event');
     assert.equal(ended, ['nobody USER_EMPTY', 'ann PERMISSION_DENIED']);
     assert.ok(heard.includes('ann 1'));
@@ -288,7 +292,11 @@ test('passwords are neither in the log nor in what is captured', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { service } = lab.node(1).node;
-    await changes(service, ...ENABLED, { type: 'userAdd', user: 'bob', password: 'unmistakable-password' });
+    await applyAuthChanges(service, ...ENABLE_AUTH_REQUESTS, {
+      type: 'userAdd',
+      user: 'bob',
+      password: 'unmistakable-password',
+    });
     await service.auth.authenticate('bob', 'unmistakable-password');
     lab.crash(1, 'none');
     const disk = lab.disks.get(1);

@@ -13,7 +13,7 @@ import { test } from '../suite.ts';
  * was cancelled.
  * @param backWhenFresh true if an entry that this node has not yet applied restores the permission
  */
-async function lose(backWhenFresh: boolean): Promise<{ code: string; cancelled: boolean }> {
+async function revokeDuringWatch(backWhenFresh: boolean): Promise<{ code: string; cancelled: boolean }> {
   let mayRead = true;
   let cancelled = false;
   const gate = {
@@ -43,11 +43,11 @@ async function lose(backWhenFresh: boolean): Promise<{ code: string; cancelled: 
 }
 
 test('a watch whose right is gone is refused', async () => {
-  assert.is((await lose(false)).code, 'PERMISSION_DENIED');
+  assert.is((await revokeDuringWatch(false)).code, 'PERMISSION_DENIED');
 });
 
 test('a watch at a node that is behind, and whose right is there again, is sent elsewhere', async () => {
-  assert.is((await lose(true)).code, 'UNAVAILABLE');
+  assert.is((await revokeDuringWatch(true)).code, 'UNAVAILABLE');
 });
 
 test.run();

@@ -22,8 +22,8 @@ import type { MemberAddResponse } from '../../src/wire/messages/messages.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 import { testPorts } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
-import { diskOfThisLife } from './disk_of_this_life.ts';
-import { SleepyPorts } from './sleepy_ports.ts';
+import { diskUntilCrash } from './disk_of_this_life.ts';
+import { PausablePorts } from './sleepy_ports.ts';
 
 const MIB = 1024 * 1024;
 /** Long enough for a cluster in real time on a busy machine. */
@@ -39,7 +39,7 @@ export interface LabNode {
   readonly id: number;
   readonly node: KvorumNode;
   readonly store: Store;
-  readonly ports: SleepyPorts;
+  readonly ports: PausablePorts;
   /** Set when the node shuts itself down. */
   readonly ended: { reason: KvError | undefined; is: boolean };
 }
@@ -50,24 +50,24 @@ export class ClusterLab {
   readonly nodes = new Map<number, LabNode>();
   readonly config: Config;
   /** Factor by which housekeeping runs more often. A change affects only nodes started afterwards. */
-  hurry: number;
-  readonly #founders: Member[];
+  speedup: number;
+  readonly #initialMembers: Member[];
   readonly #joined = new Map<number, Identity>();
 
-  private constructor(count: number, config: ConfigInput, hurry: number) {
-    this.hurry = hurry;
+  private constructor(count: number, config: ConfigInput, speedup: number) {
+    this.speedup = speedup;
     this.config = parseConfig({
       ...LAB_CONFIG,
       ...config,
       raft: { ...LAB_CONFIG.raft, ...config.raft },
       storage: { ...LAB_CONFIG.storage, ...config.storage },
     });
-    this.#founders = Array.from({ length: count }, (_, i) => memberOf(i + 1));
+    this.#initialMembers = Array.from({ length: count }, (_, i) => memberOf(i + 1));
   }
 
   /** Creates a lab without starting any node. */
-  static create(count: number, config: ConfigInput, hurry: number): ClusterLab {
-    return new ClusterLab(count, config, hurry);
+  static create(count: number, config: ConfigInput, speedup: number): ClusterLab {
+    return new ClusterLab(count, config, speedup);
   }
 
   /** @param disks custom disks by node ID */
@@ -75,11 +75,11 @@ export class ClusterLab {
     count: number,
     config: ConfigInput = {},
     disks: ReadonlyMap<number, MemoryDisk> = new Map(),
-    hurry = 1,
+    speedup = 1,
   ): Promise<ClusterLab> {
-    const lab = new ClusterLab(count, config, hurry);
+    const lab = new ClusterLab(count, config, speedup);
     for (const [id, disk] of disks) lab.disks.set(id, disk);
-    await Promise.all(lab.#founders.map((member) => lab.startNode(member.id)));
+    await Promise.all(lab.#initialMembers.map((member) => lab.startNode(member.id)));
     await lab.leader();
     return lab;
   }
@@ -88,20 +88,20 @@ export class ClusterLab {
   async startNode(id: number): Promise<LabNode> {
     const disk = this.disks.get(id) ?? new MemoryDisk();
     this.disks.set(id, disk);
-    const ports = new SleepyPorts(this.hurry);
+    const ports = new PausablePorts(this.speedup);
     const ended: LabNode['ended'] = { reason: undefined, is: false };
     const node = await KvorumNode.start({
       path: `node-${id}`,
       config: this.config,
       ports,
-      disk: diskOfThisLife(disk),
+      disk: diskUntilCrash(disk),
       logger: silentLogger,
       version: 'test',
       pid: id,
       rssBytes: () => 0,
       passwords: new ScryptPasswords({ logN: 2, onThisThread: true }),
       create: async () =>
-        this.#joined.get(id) ?? initialMemberIdentity(id, this.#founders, this.config.storage.tree),
+        this.#joined.get(id) ?? initialMemberIdentity(id, this.#initialMembers, this.config.storage.tree),
       transport: (identity) => this.network.transport(identity.nodeId),
       endpoints: [memberOf(id).clientAddress],
       batching: 'io',
@@ -127,11 +127,11 @@ export class ClusterLab {
     const { peerAddress, clientAddress } = memberOf(next);
     const added = await through.node.service.memberAdd({ peerAddress, clientAddress });
     if (added.id !== next) throw new Error(`the lab expected id ${next}, the cluster gave ${added.id}`);
-    return this.rejoin(next, added);
+    return this.startAddedNode(next, added);
   }
 
   /** Starts a node that the cluster has added. */
-  rejoin(next: number, added: MemberAddResponse): Promise<LabNode> {
+  startAddedNode(next: number, added: MemberAddResponse): Promise<LabNode> {
     const ids = (role: string): number[] => added.members.filter((m) => m.role === role).map((m) => m.id);
     this.#joined.set(next, {
       clusterId: added.clusterId,
@@ -226,7 +226,7 @@ function memberOf(id: number): Member {
 }
 
 /** Puts a key through a random node and retries on retryable errors, as a client does. */
-export async function persistentPut(lab: ClusterLab, key: string, value: string): Promise<void> {
+export async function putWithRetry(lab: ClusterLab, key: string, value: string): Promise<void> {
   const deadline = testPorts.clock.wallMs() + WAIT_MS;
   for (;;) {
     const nodes = [...lab.nodes.values()];

@@ -9,13 +9,13 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const HURRY = 20;
+const SPEEDUP = 20;
 const CONFIG: ConfigInput = {
   storage: { memtableSizeBytes: MIB, segmentSizeBytes: 256 * KIB, tableSizeBytes: MIB },
   node: { requestTimeoutMs: 1_000 },
@@ -23,18 +23,18 @@ const CONFIG: ConfigInput = {
 const VALUE = 'x'.repeat(40 * KIB);
 
 /** Simulates another program using all free space except `leftBytes`. */
-function takeRoom(disk: MemoryDisk, leftBytes: number): void {
+function limitFreeSpace(disk: MemoryDisk, leftBytes: number): void {
   disk.capacityBytes = disk.usedBytes() + leftBytes;
 }
 
 test('a leader whose disk is full hands over to a node that has room, and catches up when it has some', async () => {
-  const lab = await ClusterLab.start(3, CONFIG, new Map(), HURRY);
+  const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
   try {
     const full = await lab.leader();
-    for (let i = 0; i < 100; i++) await persistentPut(lab, `key-${i}`, VALUE);
-    takeRoom(lab.disks.get(full.id)!, MIB);
+    for (let i = 0; i < 100; i++) await putWithRetry(lab, `key-${i}`, VALUE);
+    limitFreeSpace(lab.disks.get(full.id)!, MIB);
     await until(async () => (await lab.leader()).id !== full.id, 'another leader');
-    for (let i = 100; i < 400; i++) await persistentPut(lab, `key-${i}`, VALUE);
+    for (let i = 100; i < 400; i++) await putWithRetry(lab, `key-${i}`, VALUE);
     const leader = await lab.leader();
     assert.is.not(leader.id, full.id);
     assert.equal(leader.node.service.status().alarms, []);
@@ -50,12 +50,12 @@ test('a leader whose disk is full hands over to a node that has room, and catche
 });
 
 test('where most disks are full only deletes are taken, also by a leader that has room, until there is room again', async () => {
-  const lab = await ClusterLab.start(3, CONFIG, new Map(), HURRY);
+  const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
   try {
     const leader = await lab.leader();
-    for (let i = 0; i < 100; i++) await persistentPut(lab, `key-${i}`, VALUE);
+    for (let i = 0; i < 100; i++) await putWithRetry(lab, `key-${i}`, VALUE);
     const others = [...lab.disks].filter(([id]) => id !== leader.id).map(([, disk]) => disk);
-    for (const disk of others) takeRoom(disk, 2 * MIB);
+    for (const disk of others) limitFreeSpace(disk, 2 * MIB);
     await until(
       async () => (await codeOf(leader.store.put('more', VALUE))) === 'NO_SPACE',
       'puts to be refused',

@@ -6,7 +6,7 @@ import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
 /** Sets up node 1 as the leader of `voters` nodes. `health` holds the status of each peer that responds. */
-async function roomOf(voters: number, isFull: boolean, health: Record<number, string>) {
+async function setUpLeader(voters: number, isFull: boolean, health: Record<number, string>) {
   const transfers: number[] = [];
   let nowMs = 10_000;
   const raft = {
@@ -47,19 +47,19 @@ test('writes are held back only where most voters are known to be full', async (
     [true, { 2: 'ok', 3: 'NO_SPACE' }, true],
   ] as const)
     assert.is(
-      (await roomOf(3, isFull, health)).room.quorumLacksSpace,
+      (await setUpLeader(3, isFull, health)).room.quorumLacksSpace,
       isShort,
       JSON.stringify([isFull, health]),
     );
 });
 
 test('a full leader hands over to the node with room that has most of the log', async () => {
-  assert.equal((await roomOf(5, true, { 2: 'ok', 3: 'ok', 4: 'NO_SPACE' })).transfers, [3]);
-  assert.equal((await roomOf(5, false, { 2: 'ok', 3: 'ok' })).transfers, []);
+  assert.equal((await setUpLeader(5, true, { 2: 'ok', 3: 'ok', 4: 'NO_SPACE' })).transfers, [3]);
+  assert.equal((await setUpLeader(5, false, { 2: 'ok', 3: 'ok' })).transfers, []);
 });
 
 test('what a node found while it led before says nothing', async () => {
-  const { room, pass } = await roomOf(3, false, { 2: 'NO_SPACE', 3: 'NO_SPACE' });
+  const { room, pass } = await setUpLeader(3, false, { 2: 'NO_SPACE', 3: 'NO_SPACE' });
   assert.ok(room.quorumLacksSpace);
   pass(5_000);
   assert.not(room.quorumLacksSpace);

@@ -22,8 +22,8 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 const BUDGET_MS = timeBudgetMs(40_000, 'KVORUM_CRASH_MS');
 /** Minimum number of power cuts, even if a slow machine exceeds the time budget. */
-const LEAST_CUTS = 20;
-const HURRY = 100;
+const MIN_POWER_CUTS = 20;
+const SPEEDUP = 100;
 const CONFIG = {
   raft: { tickMs: 5, electionTicks: 12 },
   storage: {
@@ -94,7 +94,7 @@ interface Outcome {
 }
 
 /** Runs the workload until it completes or the disk loses power. */
-async function work(lab: ClusterLab): Promise<Outcome> {
+async function runWorkload(lab: ClusterLab): Promise<Outcome> {
   const model: Model = new Map();
   let revision = 0;
   const { store } = await lab.leader();
@@ -113,7 +113,7 @@ async function work(lab: ClusterLab): Promise<Outcome> {
   return { allowed: [model], revision };
 }
 
-function same(a: Model, b: Model): boolean {
+function modelsEqual(a: Model, b: Model): boolean {
   if (a.size !== b.size) return false;
   for (const [key, value] of a) if (b.get(key) !== value) return false;
   return true;
@@ -130,7 +130,7 @@ async function contentOf(store: Store): Promise<Model> {
 }
 
 /** Starts the node. Returns false if the disk loses power during startup. */
-async function started(lab: ClusterLab, disk: MemoryDisk): Promise<boolean> {
+async function tryStart(lab: ClusterLab, disk: MemoryDisk): Promise<boolean> {
   try {
     const { node } = await lab.startNode(1);
     await node.waitForLeader(5_000);
@@ -151,17 +151,17 @@ async function crash(lab: ClusterLab, disk: MemoryDisk, rule: LossRule, random: 
  * Cuts power at disk operation `at` of the workload, then at operation `again` of the restart (0 for no
  * second cut). Returns the total number of operations.
  */
-async function cutAt(at: number, again: number, rule: LossRule, seed: number): Promise<number> {
-  const lab = ClusterLab.create(1, CONFIG, HURRY);
+async function cutPowerAt(at: number, again: number, rule: LossRule, seed: number): Promise<number> {
+  const lab = ClusterLab.create(1, CONFIG, SPEEDUP);
   try {
-    return await cutIn(lab, at, again, rule, seeded(seed));
+    return await runPowerCut(lab, at, again, rule, seeded(seed));
   } finally {
     // A node left running after a failure would keep the process from exiting.
     await lab.stop();
   }
 }
 
-async function cutIn(
+async function runPowerCut(
   lab: ClusterLab,
   at: number,
   again: number,
@@ -172,21 +172,24 @@ async function cutIn(
   lab.disks.set(1, disk);
   disk.crashAt(at);
   let outcome: Outcome = { allowed: [new Map()], revision: 0 };
-  if (await started(lab, disk)) outcome = await work(lab);
+  if (await tryStart(lab, disk)) outcome = await runWorkload(lab);
   const operations = disk.operations;
   await crash(lab, disk, rule, random);
   if (again > 0) {
     disk.crashAt(again);
-    await started(lab, disk);
+    await tryStart(lab, disk);
     await crash(lab, disk, rule, random);
   }
-  assert.ok(await started(lab, disk), 'the node starts again');
+  assert.ok(await tryStart(lab, disk), 'the node starts again');
   const { store, node } = lab.node(1);
   const status = node.service.status();
   assert.ok(status.revision >= outcome.revision, `revision ${status.revision} after ${outcome.revision}`);
   const found = await contentOf(store);
-  if (!outcome.allowed.some((model) => same(model, found))) {
-    assert.equal([...found.entries()].map(short), [...outcome.allowed[0]!.entries()].map(short));
+  if (!outcome.allowed.some((model) => modelsEqual(model, found))) {
+    assert.equal(
+      [...found.entries()].map(abbreviateEntry),
+      [...outcome.allowed[0]!.entries()].map(abbreviateEntry),
+    );
     assert.unreachable('the content is neither what was acknowledged nor what was under way');
   }
   await store.put('after', 'the crash');
@@ -196,23 +199,24 @@ async function cutIn(
   return operations;
 }
 
-const short = ([key, value]: [string, string]): string => `${key}=${value.slice(0, 8)}#${value.length}`;
+const abbreviateEntry = ([key, value]: [string, string]): string =>
+  `${key}=${value.slice(0, 8)}#${value.length}`;
 
 test('a power cut at any operation of the disk loses nothing that was acknowledged', async () => {
-  const total = await cutAt(Number.MAX_SAFE_INTEGER, 0, 'none', 1);
+  const total = await cutPowerAt(Number.MAX_SAFE_INTEGER, 0, 'none', 1);
   assert.ok(total > 150, `${total} operations: too few to show anything`);
-  const started = performance.now();
+  const tryStart = performance.now();
   let runs = 0;
   // Spread the crash points over the whole workload with increasing density. Once all are covered, repeat
   // with another loss rule.
   const spread = (at: number): number => (at * 0.618034) % 1;
   const order = Array.from({ length: total }, (_, i) => i + 1).sort((a, b) => spread(a) - spread(b));
-  for (; runs < Math.min(total, LEAST_CUTS) || performance.now() - started < BUDGET_MS; runs++) {
+  for (; runs < Math.min(total, MIN_POWER_CUTS) || performance.now() - tryStart < BUDGET_MS; runs++) {
     const at = order[runs % total]!;
     const rule = LOSS_RULES[(runs + Math.floor(runs / total)) % LOSS_RULES.length]!;
     const again = runs % 3 === 0 ? 1 + (runs % 17) : 0;
     try {
-      await cutAt(at, again, rule, runs);
+      await cutPowerAt(at, again, rule, runs);
     } catch (error) {
       console.error(
         `power cut at operation ${at} of ${total}, again at ${again}, rule ${rule}, seed ${runs}`,
@@ -226,7 +230,7 @@ test('a power cut at any operation of the disk loses nothing that was acknowledg
 
 test('the work that is cut short covers flushes to the tree, log cuts and compaction', async () => {
   const disk = new MemoryDisk();
-  const lab = ClusterLab.create(1, CONFIG, HURRY);
+  const lab = ClusterLab.create(1, CONFIG, SPEEDUP);
   lab.disks.set(1, disk);
   let removedTables = 0;
   disk.observer = {
@@ -235,8 +239,8 @@ test('the work that is cut short covers flushes to the tree, log cuts and compac
     },
   };
   try {
-    await started(lab, disk);
-    await work(lab);
+    await tryStart(lab, disk);
+    await runWorkload(lab);
     const { compactRevision } = lab.node(1).node.service.status();
     assert.ok(compactRevision > 0, 'history was compacted');
     const segmentNumbers = async (): Promise<number[]> =>

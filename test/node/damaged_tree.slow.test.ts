@@ -13,13 +13,13 @@ import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, health, type LabNode, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, health, type LabNode, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
 const KIB = 1024;
 const KEYS = 60;
-const HURRY = 20;
+const SPEEDUP = 20;
 const CONFIG: ConfigInput = {
   raft: { tickMs: 10, electionTicks: 25 },
   storage: {
@@ -34,16 +34,17 @@ const keyOf = (i: number): string => `key-${String(i).padStart(4, '0')}`;
 const contentOf = (i: number): string => `<value of ${keyOf(i)}>`.padEnd(30 * KIB, '.');
 
 /** Starts a cluster and writes enough data for every node to truncate its log. */
-async function filled(count: number): Promise<ClusterLab> {
-  const lab = await ClusterLab.start(count, CONFIG, new Map(), HURRY);
+async function startWithData(count: number): Promise<ClusterLab> {
+  const lab = await ClusterLab.start(count, CONFIG, new Map(), SPEEDUP);
   const { store } = await lab.leader();
   for (let round = 0; round < 2; round++)
     for (let i = 0; i < KEYS; i++) await store.put(keyOf(i), contentOf(i));
-  for (const id of lab.disks.keys()) await until(() => logIsCut(lab, id), `the log of node ${id} to be cut`);
+  for (const id of lab.disks.keys())
+    await until(() => isLogTruncated(lab, id), `the log of node ${id} to be cut`);
   return lab;
 }
 
-async function logIsCut(lab: ClusterLab, id: number): Promise<boolean> {
+async function isLogTruncated(lab: ClusterLab, id: number): Promise<boolean> {
   const names = await lab.disks.get(id)!.list(`node-${id}/log`);
   return Math.min(...names.map((name) => Number.parseInt(name, 16))) > 1;
 }
@@ -54,9 +55,9 @@ async function tableOf(disk: MemoryDisk, id: number): Promise<string> {
   return `${directory}/${name}`;
 }
 
-type Harm = (disk: MemoryDisk, id: number) => Promise<void>;
+type Corruption = (disk: MemoryDisk, id: number) => Promise<void>;
 
-const HARMS: Record<string, Harm> = {
+const CORRUPTIONS: Record<string, Corruption> = {
   'a manifest': async (disk, id) => disk.damage(`node-${id}/tree/MANIFEST`, 40, 0x10),
   'a manifest that is gone': async (disk, id) => disk.remove(`node-${id}/tree/MANIFEST`),
   'a footer': async (disk, id) => {
@@ -83,7 +84,7 @@ const HARMS: Record<string, Harm> = {
   },
 };
 
-async function holdsAll({ store, id }: LabNode): Promise<void> {
+async function assertAllKeys({ store, id }: LabNode): Promise<void> {
   const seen: string[] = [];
   for await (const { key, value } of store.scan({ prefix: 'key-' })) {
     const i = Number(text(key)!.slice(4));
@@ -106,9 +107,9 @@ async function filesBelow(disk: MemoryDisk, path: string): Promise<string[]> {
   return files;
 }
 
-for (const [what, harm] of Object.entries(HARMS)) {
+for (const [what, harm] of Object.entries(CORRUPTIONS)) {
   test(`a member with ${what} damaged starts, takes part, and is filled from another node`, async () => {
-    const lab = await filled(3);
+    const lab = await startWithData(3);
     try {
       const node = lab.follower(await lab.leader());
       const disk = lab.disks.get(node.id)!;
@@ -122,14 +123,14 @@ for (const [what, harm] of Object.entries(HARMS)) {
       await lab.stopNode(third.id);
       const again = await lab.startNode(node.id);
       assert.is(health(again), 'CORRUPT');
-      await persistentPut(lab, 'decided', 'with it');
+      await putWithRetry(lab, 'decided', 'with it');
       await until(() => health(again) === 'ok', 'the tree to be filled');
       assert.is(again.ended.is, false);
       await until(
         async () => text(await again.store.get('decided', { level: 'eventual' })) === 'with it',
         'the put',
       );
-      await holdsAll(again);
+      await assertAllKeys(again);
       assert.is(
         (await filesBelow(disk, `node-${node.id}/tree.damaged-1`)).length,
         before - (what.endsWith('gone') ? 1 : 0),
@@ -138,14 +139,14 @@ for (const [what, harm] of Object.entries(HARMS)) {
       disk.observer = undefined;
       await lab.stopNode(node.id);
       assert.equal((await checkDirectory(disk, `node-${node.id}`, () => undefined)).damages, []);
-      await holdsAll(await lab.startNode(node.id));
+      await assertAllKeys(await lab.startNode(node.id));
     } finally {
       await lab.stop();
     }
   });
 
   test(`a node alone with ${what} damaged refuses to start, says where, and touches nothing`, async () => {
-    const lab = await filled(1);
+    const lab = await startWithData(1);
     try {
       const disk = lab.disks.get(1)!;
       await lab.stopNode(1);
@@ -168,12 +169,12 @@ for (const [what, harm] of Object.entries(HARMS)) {
 }
 
 test('a node that loses its power while its tree is being filled goes on with that after the next start', async () => {
-  const lab = await filled(3);
+  const lab = await startWithData(3);
   try {
     const node = lab.follower(await lab.leader());
     const disk = lab.disks.get(node.id)!;
     await lab.stopNode(node.id);
-    await HARMS['an index']!(disk, node.id);
+    await CORRUPTIONS['an index']!(disk, node.id);
     for (const at of [1, 2, 3, 5, 8, 13, 21]) {
       disk.crashAt(at);
       try {
@@ -191,7 +192,7 @@ test('a node that loses its power while its tree is being filled goes on with th
       async () => (await again.store.get(keyOf(0), { level: 'eventual' })) !== undefined,
       'the data',
     );
-    await holdsAll(again);
+    await assertAllKeys(again);
   } finally {
     await lab.stop();
   }
@@ -212,7 +213,7 @@ test('a member whose log was never cut applies it anew when its manifest is dama
     disk.damage(`node-${id}/tree/MANIFEST`, 40, 0x10);
     const again = await lab.startNode(id);
     assert.is(health(again), 'ok');
-    await holdsAll(again);
+    await assertAllKeys(again);
   } finally {
     await lab.stop();
   }

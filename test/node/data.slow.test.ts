@@ -9,7 +9,7 @@ import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
-import { ClusterLab, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -224,7 +224,7 @@ test('a repeated write of a session is applied once, through whichever node it c
     const second = await lab.follower(leader).node.service.write(command);
     assert.is(second.revision, first.revision);
     lab.crash(leader.id);
-    await persistentPut(lab, 'other', 'y');
+    await putWithRetry(lab, 'other', 'y');
     const third = await (await lab.leader()).node.service.write(command);
     assert.is(third.revision, first.revision);
     assert.is((await (await lab.leader()).store.getEntry('once'))?.version, 1);

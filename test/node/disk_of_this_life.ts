@@ -7,7 +7,7 @@
 import { type Disk, DiskError } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 
-export function diskOfThisLife(disk: MemoryDisk): Disk {
+export function diskUntilCrash(disk: MemoryDisk): Disk {
   const born = disk.generation;
   const alive = async <T>(path: string, operation: () => Promise<T>): Promise<T> => {
     if (disk.generation !== born) throw new DiskError('IO', path, `${path}: the node lost its power`);

@@ -17,7 +17,7 @@ useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const HURRY = 20;
+const SPEEDUP = 20;
 const CONFIG: ConfigInput = {
   storage: { memtableSizeBytes: MIB, segmentSizeBytes: 256 * KIB, logRetainBytes: 0, tableSizeBytes: MIB },
 };
@@ -25,7 +25,7 @@ const CONFIG: ConfigInput = {
 const keyOf = (i: number): string => `key-${String(i).padStart(5, '0')}`;
 
 /** Puts a key. Returns false if the put fails with NO_SPACE. */
-async function isPut(store: LabNode['store'], key: string, value: string): Promise<boolean> {
+async function tryPut(store: LabNode['store'], key: string, value: string): Promise<boolean> {
   const failure = await failureIfAny(store.put(key, value));
   assert.ok(failure === undefined || failure.code === 'NO_SPACE', failure?.message);
   return failure === undefined;
@@ -37,7 +37,7 @@ async function fill(lab: ClusterLab): Promise<number> {
   const disk = lab.disks.get(1)!;
   let count = 0;
   for (; count < 400; count++)
-    assert.ok(await isPut(store, keyOf(count), `${count}:`.padEnd(40 * KIB, 'x')), `put ${count}`);
+    assert.ok(await tryPut(store, keyOf(count), `${count}:`.padEnd(40 * KIB, 'x')), `put ${count}`);
   await until(async () => (await reserveFileBytes(lab)) >= MIB, 'the reserve');
   disk.capacityBytes = disk.usedBytes() + 2 * MIB;
   for (; ; count++) {
@@ -56,7 +56,7 @@ async function reserveFileBytes(lab: ClusterLab): Promise<number> {
 
 for (const restarted of [false, true]) {
   test(`deletes heal a full disk${restarted ? ', also after a restart' : ''}`, async () => {
-    const lab = await ClusterLab.start(1, CONFIG, new Map(), HURRY);
+    const lab = await ClusterLab.start(1, CONFIG, new Map(), SPEEDUP);
     try {
       const count = await fill(lab);
       const disk = lab.disks.get(1)!;
@@ -81,12 +81,12 @@ for (const restarted of [false, true]) {
       // The log detects the free space within about a second.
       await until(async () => (await failureIfAny(remove())) === undefined, 'the delete to be taken');
       await until(() => health(lab.node(1)) === 'ok', 'the store to heal');
-      await until(() => isPut(store, 'more', 'x'), 'writes to go on');
+      await until(() => tryPut(store, 'more', 'x'), 'writes to go on');
       assert.is(text(await store.get(keyOf(0)))?.slice(0, 2), '0:');
       assert.is(await store.get(keyOf(2)), undefined);
       await until(() => disk.usedBytes() < disk.capacityBytes / 2, 'the room to come back');
       for (let i = 0; i < 250; i++)
-        await until(() => isPut(store, `after-${i}`, 'y'.repeat(40 * KIB)), `put ${i}`);
+        await until(() => tryPut(store, `after-${i}`, 'y'.repeat(40 * KIB)), `put ${i}`);
       await until(async () => (await reserveFileBytes(lab)) > 0, 'the reserve to be made anew');
       await lab.stopNode(1);
       assert.equal((await checkDirectory(disk, 'node-1', () => undefined)).damages, []);
@@ -97,7 +97,7 @@ for (const restarted of [false, true]) {
 }
 
 test('a node starts on a full disk with the help of its reserve', async () => {
-  const lab = await ClusterLab.start(1, CONFIG, new Map(), HURRY);
+  const lab = await ClusterLab.start(1, CONFIG, new Map(), SPEEDUP);
   try {
     for (let i = 0; i < 300; i++) await lab.node(1).store.put(keyOf(i), 'x'.repeat(40 * KIB));
     await until(async () => (await reserveFileBytes(lab)) >= MIB, 'the reserve');
@@ -115,7 +115,7 @@ test('a node starts on a full disk with the help of its reserve', async () => {
 });
 
 test('a store that is small keeps no reserve', async () => {
-  const lab = await ClusterLab.start(1, CONFIG, new Map(), HURRY);
+  const lab = await ClusterLab.start(1, CONFIG, new Map(), SPEEDUP);
   try {
     for (let i = 0; i < 20; i++) await lab.node(1).store.put(keyOf(i), 'x'.repeat(40 * KIB));
     await lab.stopNode(1);

@@ -14,19 +14,19 @@ const MIB = 1024 * 1024;
 const PATH = 'data';
 const RESERVE = `${PATH}/reserve`;
 
-interface Life {
+interface Fixture {
   readonly diskReserve: DiskReserve;
   /** Each change of `released`. */
   readonly changes: boolean[];
   readonly warnings: string[];
 }
 
-function begin(
+function createReserve(
   disk: MemoryDisk,
   full: { is: boolean } = { is: false },
   dataBytes = 64 * MIB,
   some: Partial<DiskReserveOptions> = {},
-): Life {
+): Fixture {
   const changes: boolean[] = [];
   const warnings: string[] = [];
   const diskReserve = new DiskReserve({
@@ -46,7 +46,7 @@ function begin(
   return { diskReserve, changes, warnings };
 }
 
-async function rounds({ diskReserve }: Pick<Life, 'diskReserve'>, count: number): Promise<void> {
+async function runRounds({ diskReserve }: Pick<Fixture, 'diskReserve'>, count: number): Promise<void> {
   for (let round = 0; round < count; round++) {
     diskReserve.run();
     await diskReserve.idle();
@@ -70,13 +70,13 @@ for (const rule of ['killed', ...LOSS_RULES] as const) {
     for (let at = 1; ; at++) {
       const disk = await newDisk();
       disk.crashAt(at);
-      await rounds(begin(disk), 2);
+      await runRounds(createReserve(disk), 2);
       if (!disk.down) break;
       ended++;
       const left = rule === 'killed' ? disk.fork() : disk;
       if (rule !== 'killed') left.crash(rule, () => 0.5);
-      const next = begin(left);
-      await rounds(next, 3);
+      const next = createReserve(left);
+      await runRounds(next, 3);
       assert.equal(next.changes, [], `ended at operation ${at}: no write is refused`);
       assert.equal(next.warnings, []);
       assert.equal(await names(left), ['reserve'], `ended at operation ${at}`);
@@ -89,19 +89,19 @@ for (const rule of ['killed', ...LOSS_RULES] as const) {
 test('an empty reserve refuses writes only while there is no room for another', async () => {
   const disk = await newDisk();
   const full = { is: false };
-  const first = begin(disk, full);
-  await rounds(first, 2);
+  const first = createReserve(disk, full);
+  await runRounds(first, 2);
   full.is = true;
-  await rounds(first, 1);
+  await runRounds(first, 1);
   assert.equal(first.changes, [true]);
   assert.is((await disk.readFile(RESERVE)).length, 0);
   disk.capacityBytes = 6 * MIB;
-  const second = begin(disk.fork());
-  await rounds(second, 2);
+  const second = createReserve(disk.fork());
+  await runRounds(second, 2);
   assert.equal(second.changes, [true], 'it is remembered over a restart');
   disk.capacityBytes = 100 * MIB;
-  const third = begin(disk);
-  await rounds(third, 3);
+  const third = createReserve(disk);
+  await runRounds(third, 3);
   assert.equal(third.changes, [], 'there was room again when it started');
   assert.is((await disk.readFile(RESERVE)).length, 6 * MIB);
 });
@@ -109,45 +109,45 @@ test('an empty reserve refuses writes only while there is no room for another', 
 test('the reserve shrinks with the store', async () => {
   const disk = await newDisk();
   const data = { bytes: 64 * MIB };
-  const life = begin(disk, { is: false }, 0, { dataBytes: () => data.bytes });
-  await rounds(life, 2);
+  const life = createReserve(disk, { is: false }, 0, { dataBytes: () => data.bytes });
+  await runRounds(life, 2);
   assert.is((await disk.readFile(RESERVE)).length, 6 * MIB);
   data.bytes = 16 * MIB;
-  await rounds(life, 1);
+  await runRounds(life, 1);
   assert.is((await disk.readFile(RESERVE)).length, 2 * MIB);
   data.bytes = 0;
-  await rounds(life, 1);
+  await runRounds(life, 1);
   assert.equal(await names(disk), []);
   assert.equal(life.changes, []);
 });
 
 test('a reserve that could not be written leaves no part of it', async () => {
   const disk = await newDisk();
-  const life = begin(disk);
+  const life = createReserve(disk);
   disk.failSync(1);
-  await rounds(life, 1);
+  await runRounds(life, 1);
   assert.is(life.warnings.length, 1);
   assert.equal(await names(disk), []);
-  await rounds(life, 2);
+  await runRounds(life, 2);
   assert.equal(await names(disk), ['reserve']);
   assert.equal(life.changes, []);
 });
 
 test('writes that could make the store larger end while there is room to work free, and go on when there is more', async () => {
   const disk = await newDisk();
-  const life = begin(disk, { is: false }, 0);
+  const life = createReserve(disk, { is: false }, 0);
   disk.capacityBytes = 5.5 * MIB;
-  await rounds(life, 1);
+  await runRounds(life, 1);
   assert.equal(life.changes, []);
   assert.is(life.diskReserve.spareBytes, 0.5 * MIB);
   disk.capacityBytes = 5 * MIB;
-  await rounds(life, 1);
+  await runRounds(life, 1);
   assert.equal(life.changes, [true]);
   disk.capacityBytes = 6 * MIB;
-  await rounds(life, 1);
+  await runRounds(life, 1);
   assert.equal(life.changes, [true], 'not to and fro');
   disk.capacityBytes = 6.5 * MIB;
-  await rounds(life, 1);
+  await runRounds(life, 1);
   assert.equal(life.changes, [true, false]);
   assert.equal(await names(disk), []);
 });
@@ -156,7 +156,10 @@ test('the room is measured by what is written, and writes wait for a measure tha
   const disk = await newDisk();
   const written = { bytes: 0 };
   const gate = new SpaceGate();
-  const diskReserve = begin(disk, { is: false }, 0, { gate, writtenBytes: () => written.bytes }).diskReserve;
+  const diskReserve = createReserve(disk, { is: false }, 0, {
+    gate,
+    writtenBytes: () => written.bytes,
+  }).diskReserve;
   assert.is(diskReserve.released, false);
   await diskReserve.idle();
   assert.is(diskReserve.spareBytes, 95 * MIB);
@@ -175,11 +178,11 @@ test('the room is measured by what is written, and writes wait for a measure tha
 test('writes wait for a measure where more was written than the last one allows', async () => {
   const written = { bytes: 0 };
   const gate = new SpaceGate();
-  const { diskReserve } = begin(await newDisk(), { is: false }, 0, {
+  const { diskReserve } = createReserve(await newDisk(), { is: false }, 0, {
     gate,
     writtenBytes: () => written.bytes,
   });
-  await rounds({ diskReserve }, 1);
+  await runRounds({ diskReserve }, 1);
   written.bytes = 50 * MIB;
   assert.is(diskReserve.released, false);
   assert.ok(gate.held !== undefined);

@@ -18,7 +18,7 @@ import { ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 useVirtualTime();
 
 /** Shortens the five seconds for which a rejection stays in effect to half a second. */
-const HURRY = 10;
+const SPEEDUP = 10;
 
 const grant = (node: KvorumNode) =>
   node.service.auth.change(
@@ -27,7 +27,7 @@ const grant = (node: KvorumNode) =>
   );
 
 /** Restarts a node without release.json, which release 0.1.0 does not write. */
-async function asFromRelease010(lab: ClusterLab, id: number) {
+async function restartWithoutReleaseFile(lab: ClusterLab, id: number) {
   await lab.stopNode(id);
   await lab.disks.get(id)!.remove(`node-${id}/release.json`);
   await lab.startNode(id);
@@ -68,7 +68,7 @@ test('a new cluster uses what is new at once, and writes nothing before', () =>
 
 test('an upgraded cluster waits for its finish, and a member of an earlier release is named', () =>
   withLab(3, async (lab) => {
-    for (const id of [1, 2, 3]) await asFromRelease010(lab, id);
+    for (const id of [1, 2, 3]) await restartWithoutReleaseFile(lab, id);
     const leader = await lab.leader();
     const old = lab.follower(leader);
     const { node } = [...lab.nodes.values()].find((one) => one !== leader && one !== old)!;
@@ -92,7 +92,7 @@ test('an upgraded cluster waits for its finish, and a member of an earlier relea
   }));
 
 test('after the finish a member of an earlier release is kept out until it is upgraded', async () => {
-  const lab = await ClusterLab.start(3, {}, new Map(), HURRY);
+  const lab = await ClusterLab.start(3, {}, new Map(), SPEEDUP);
   try {
     const leader = await lab.leader();
     await leader.node.features.finish();

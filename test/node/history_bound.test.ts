@@ -8,7 +8,7 @@ import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;
 const RULES = { historyRevisions: 100_000, historyHours: 0 };
-const ANY_ROOM = Number.POSITIVE_INFINITY;
+const UNLIMITED_SPACE = Number.POSITIVE_INFINITY;
 
 /** Returns a fake engine with 1,000 revisions, each of which superseded 1 MiB. */
 function engineWith(treeBytes: number): Engine {
@@ -25,11 +25,11 @@ function engineWith(treeBytes: number): Engine {
 
 test('history takes as much as the live data, at least 128 MiB, or what was set', () => {
   const small = engineWith(1_001 * MIB);
-  assert.is(oldestRevisionWithinLimit(small, RULES, ANY_ROOM), 872);
-  assert.is(oldestRevisionWithinLimit(engineWith(1_500 * MIB), RULES, ANY_ROOM), 500);
-  assert.is(oldestRevisionWithinLimit(engineWith(3_000 * MIB), RULES, ANY_ROOM), 0, 'all may stay');
-  assert.is(oldestRevisionWithinLimit(small, { ...RULES, historyBytes: 10 * MIB }, ANY_ROOM), 990);
-  assert.is(oldestRevisionWithinLimit(small, { ...RULES, historyBytes: 2_000 * MIB }, ANY_ROOM), 0);
+  assert.is(oldestRevisionWithinLimit(small, RULES, UNLIMITED_SPACE), 872);
+  assert.is(oldestRevisionWithinLimit(engineWith(1_500 * MIB), RULES, UNLIMITED_SPACE), 500);
+  assert.is(oldestRevisionWithinLimit(engineWith(3_000 * MIB), RULES, UNLIMITED_SPACE), 0, 'all may stay');
+  assert.is(oldestRevisionWithinLimit(small, { ...RULES, historyBytes: 10 * MIB }, UNLIMITED_SPACE), 990);
+  assert.is(oldestRevisionWithinLimit(small, { ...RULES, historyBytes: 2_000 * MIB }, UNLIMITED_SPACE), 0);
 });
 
 test('history takes a third of the room that is left at most', () => {

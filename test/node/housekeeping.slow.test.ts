@@ -16,7 +16,7 @@ useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const HURRY = 50;
+const SPEEDUP = 50;
 const STORAGE = {
   checkpointLogBytes: MIB,
   logRetainBytes: 0,
@@ -33,7 +33,7 @@ async function logBytes(lab: ClusterLab): Promise<number> {
 }
 
 test('a store that only grows is flushed again and again: its log stays short', async () => {
-  const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), HURRY);
+  const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
   try {
     const { store } = await lab.leader();
     const value = 'v'.repeat(40 * KIB);
@@ -52,7 +52,7 @@ test('a store that only grows is flushed again and again: its log stays short', 
 });
 
 test('a flush that found no room is made when there is some, without any write: else the log could never be cut', async () => {
-  const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), HURRY);
+  const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
   try {
     const { store } = await lab.leader();
     const disk = lab.disks.get(1)!;

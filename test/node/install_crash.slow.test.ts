@@ -16,8 +16,8 @@ import { assertSameState } from './state_dump.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const LEAST_INSTALLED = 6;
-const MOST_CUTS_FOR_THEM = 60;
+const MIN_INSTALLS = 6;
+const MAX_INSTALL_ATTEMPTS = 60;
 const BUDGET_MS = timeBudgetMs(20_000, 'KVORUM_CRASH_MS');
 const CONFIG = {
   raft: { snapshotChunkBytes: 64 * KIB },
@@ -34,7 +34,7 @@ const CONFIG = {
  * Writes until the leader has truncated all its current log entries, so that a follower left at this point
  * needs a snapshot.
  */
-async function writeAway(lab: ClusterLab, leader: LabNode, round: number): Promise<void> {
+async function writeUntilTruncated(lab: ClusterLab, leader: LabNode, round: number): Promise<void> {
   const segments = async (): Promise<number[]> =>
     (await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`)).map((name) => Number.parseInt(name, 16));
   const newest = Math.max(...(await segments()));
@@ -59,13 +59,13 @@ test('a power cut at any operation of an installation leaves a follower that cat
     let cuts = 0;
     let installed = 0;
     // Give a slow machine more time, but cap the attempts in case no snapshot is ever installed.
-    const tooFew = (): boolean => installed < LEAST_INSTALLED && cuts < MOST_CUTS_FOR_THEM;
+    const tooFew = (): boolean => installed < MIN_INSTALLS && cuts < MAX_INSTALL_ATTEMPTS;
     for (let at = 1; tooFew() || performance.now() - started < BUDGET_MS; at++) {
       if (operations > 0 && at > operations) at = 1;
       const rule = LOSS_RULES[cuts % LOSS_RULES.length]!;
       const random = seeded(cuts);
       lab.crash(id);
-      await writeAway(lab, leader, cuts);
+      await writeUntilTruncated(lab, leader, cuts);
       const disk = lab.disks.get(id)!;
       const before = disk.operations;
       disk.crashAt(at + 1);
@@ -98,7 +98,7 @@ test('a power cut at any operation of an installation leaves a follower that cat
       console.log(
         `${cuts} power cuts, ${installed} installations, ${operations} operations in one that was left alone`,
       );
-    assert.ok(installed >= LEAST_INSTALLED, `only ${installed} snapshots were installed`);
+    assert.ok(installed >= MIN_INSTALLS, `only ${installed} snapshots were installed`);
   } finally {
     await lab.stop();
   }

@@ -14,7 +14,7 @@ const KEYS = 300;
 const KIB = 1024;
 
 /** Sends the oversized requests and returns the error for each. */
-async function refusals({ store }: LabNode): Promise<string[]> {
+async function collectRejections({ store }: LabNode): Promise<string[]> {
   const asked: TxnRequest<string>[] = [
     { then: [{ type: 'deleteRange', prefix: 'k' }] },
     { compare: [{ prefix: 'k', version: 1 }], then: [{ type: 'put', key: 'n', value: '' }] },
@@ -54,12 +54,13 @@ test('what is too much is refused in the same words by every node, before and af
     const first = await lab.leader();
     const value = 'v'.repeat(10 * KIB);
     for (let n = 0; n < KEYS; n++) await first.store.put(`k${String(n).padStart(3, '0')}`, value);
-    const words = await refusals(first);
+    const words = await collectRejections(first);
     assert.equal(
       words.map((one) => one.split(' ')[0]),
       words.map(() => 'REQUEST_TOO_LARGE'),
     );
-    for (const node of lab.nodes.values()) assert.equal(await refusals(node), words, `node ${node.id}`);
+    for (const node of lab.nodes.values())
+      assert.equal(await collectRejections(node), words, `node ${node.id}`);
     const revision = await assertSameState(lab, [1, 2, 3]);
     assert.is(revision, KEYS + 1, 'nothing of them took effect');
 
@@ -67,7 +68,7 @@ test('what is too much is refused in the same words by every node, before and af
     for (const id of [1, 2, 3]) await lab.stopNode(id);
     await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
     const second = await lab.leader();
-    assert.equal(await refusals(second), words);
+    assert.equal(await collectRejections(second), words);
     assert.is(await assertSameState(lab, [1, 2, 3]), revision);
     assert.equal((await second.node.service.clusterHash()).differing, []);
 

@@ -52,7 +52,7 @@ test('the node of the highest priority leads whenever it can, and no write fails
   }
 });
 
-interface Other {
+interface Peer {
   readonly id: number;
   readonly priority?: number;
   readonly health?: string;
@@ -66,7 +66,7 @@ interface Other {
  * Runs leader placement with node 1 as leader, at the default priority unless given. Returns the time and
  * target of each transfer.
  */
-function transfersOf(others: readonly Other[], ledMs = 40 * SECOND, lookMs = 40 * SECOND, priority = 1) {
+function runPlacement(others: readonly Peer[], ledMs = 40 * SECOND, lookMs = 40 * SECOND, priority = 1) {
   const transfers: [atSeconds: number, to: number][] = [];
   let nowMs = 0;
   const commit = 10_000;
@@ -82,7 +82,7 @@ function transfersOf(others: readonly Other[], ledMs = 40 * SECOND, lookMs = 40 
     },
     clock: { monotonicMs: () => nowMs },
     priority,
-    silence: { ledMs },
+    silence: { tenureMs: ledMs },
     statuses: {
       recent: others.map(
         ({ id, priority: its, health = 'ok', applied = commit, uptimeMs = 60 * SECOND }) => ({
@@ -100,7 +100,7 @@ function transfersOf(others: readonly Other[], ledMs = 40 * SECOND, lookMs = 40 
 
 test('only a voter that could lead without anybody noticing is handed leadership', () => {
   const sound = { id: 3, priority: 2 };
-  assert.equal(transfersOf([{ id: 2, priority: 5 }, sound]).transfers, [[30, 2]]);
+  assert.equal(runPlacement([{ id: 2, priority: 5 }, sound]).transfers, [[30, 2]]);
   for (const unsound of [
     { health: 'NO_SPACE' },
     { health: 'CORRUPT' },
@@ -110,21 +110,21 @@ test('only a voter that could lead without anybody noticing is handed leadership
     { uptimeMs: SECOND },
   ])
     assert.equal(
-      transfersOf([{ id: 2, priority: 5, ...unsound }, sound]).transfers,
+      runPlacement([{ id: 2, priority: 5, ...unsound }, sound]).transfers,
       [[30, 3]],
       JSON.stringify(unsound),
     );
   // Nodes of earlier releases report no priority and get the default.
-  assert.equal(transfersOf([{ id: 2 }, { id: 3, priority: 0 }]).transfers, []);
-  assert.equal(transfersOf([{ id: 2 }, { id: 3, priority: 0 }], 40 * SECOND, 40 * SECOND, 0).transfers, [
+  assert.equal(runPlacement([{ id: 2 }, { id: 3, priority: 0 }]).transfers, []);
+  assert.equal(runPlacement([{ id: 2 }, { id: 3, priority: 0 }], 40 * SECOND, 40 * SECOND, 0).transfers, [
     [30, 2],
   ]);
-  assert.equal(transfersOf([sound], 20 * SECOND).transfers, [], 'a new leader stays for a while');
-  assert.equal(transfersOf([{ id: 2, health: 'CORRUPT' }, sound, { id: 4, priority: 0 }]).ranks, [0, 3, 1]);
+  assert.equal(runPlacement([sound], 20 * SECOND).transfers, [], 'a new leader stays for a while');
+  assert.equal(runPlacement([{ id: 2, health: 'CORRUPT' }, sound, { id: 4, priority: 0 }]).ranks, [0, 3, 1]);
 });
 
 test('a hand-over that fails is tried ever more rarely', () => {
-  const { transfers } = transfersOf([{ id: 2, priority: 2 }], 40 * SECOND, 2_000 * SECOND);
+  const { transfers } = runPlacement([{ id: 2, priority: 2 }], 40 * SECOND, 2_000 * SECOND);
   assert.equal(
     transfers.map(([at]) => at),
     [30, 90, 210, 450, 930, 1_410, 1_890],

@@ -5,7 +5,7 @@ import { LeaseRenewals } from '../../src/node/calls/lease_renewals.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
-class Bench {
+class Fixture {
   nowMs = 1_000;
   timers: { atMs: number; run: () => void }[] = [];
   sent: {
@@ -39,7 +39,7 @@ class Bench {
 }
 
 test('the first goes at once, those that follow together; each gets its own answer', async () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const first = bench.renewals.renew(1n, 5_000);
   bench.pass(0);
   assert.equal(bench.sent[0]?.leases, [1n]);
@@ -59,7 +59,7 @@ test('the first goes at once, those that follow together; each gets its own answ
 });
 
 test('a batch that is full goes before its time, and only once', async () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const all = (count: number): bigint[] => Array.from({ length: count }, (_, i) => BigInt(i + 1));
   const answers = [bench.renewals.renewAll(all(9_999), 1), bench.renewals.renewAll(all(5), 1)];
   assert.is(bench.sent.length, 1);
@@ -80,7 +80,7 @@ test('a batch that is full goes before its time, and only once', async () => {
 });
 
 test('a failure reaches all of a batch, and gives their places free; too many are refused', async () => {
-  const bench = new Bench();
+  const bench = new Fixture();
   const waiting: Promise<unknown>[] = [];
   const many = Array.from({ length: 10_000 }, () => 1n);
   for (let i = 0; i < 20; i++) waiting.push(codeOf(bench.renewals.renewAll(many, 1)));

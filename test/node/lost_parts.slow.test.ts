@@ -16,7 +16,7 @@ import { ClusterLab } from './cluster_lab.ts';
 useVirtualTime();
 
 /** Returns a lab whose single node has flushed data and stopped. */
-async function stopped(): Promise<ClusterLab> {
+async function createStoppedNode(): Promise<ClusterLab> {
   const lab = await ClusterLab.start(1);
   const { store } = lab.node(1);
   for (let i = 0; i < 30; i++) await store.put(`k${i}`, String(i).padEnd(50_000));
@@ -26,7 +26,7 @@ async function stopped(): Promise<ClusterLab> {
 
 for (const how of ['the directory', 'the files'] as const) {
   test(`a log of which ${how} went is not begun anew beside the tree`, async () => {
-    const lab = await stopped();
+    const lab = await createStoppedNode();
     const disk = lab.disks.get(1)!;
     const log = 'node-1/log';
     if (how === 'the directory') await disk.removeTree(log);
@@ -53,7 +53,7 @@ async function newestSegment(disk: MemoryDisk, path: string): Promise<string> {
 
 for (const how of ['gone', 'cut to its header', 'cut to nothing'] as const) {
   test(`a store whose newest log file is ${how} after an orderly stop does not open with older data`, async () => {
-    const lab = await stopped();
+    const lab = await createStoppedNode();
     const disk = lab.disks.get(1)!;
     const file = await newestSegment(disk, 'node-1');
     if (how === 'gone') await disk.remove(file);

@@ -17,7 +17,7 @@ useVirtualTime();
 
 const KIB = 1024;
 
-const LOWEST = {
+const LOWEST_LIMITS = {
   maxKeyBytes: 8,
   maxValueBytes: 100,
   maxCommandBytes: 2 * KIB,
@@ -83,7 +83,7 @@ async function keysOf({ store }: LabNode): Promise<string[]> {
 }
 
 /** Asserts that oversized requests are rejected. Call it after `fill`, with limits at or near the lowest. */
-async function assertRefusals(store: Store): Promise<void> {
+async function assertLimitsEnforced(store: Store): Promise<void> {
   const put = (key: string) => ({ type: 'put', key, value: '' }) as const;
   assert.is(await codeOf(store.put('k'.repeat(9), '')), 'KEY_TOO_LARGE');
   assert.is(await codeOf(store.put('k', 'v'.repeat(101))), 'VALUE_TOO_LARGE');
@@ -107,12 +107,12 @@ test('a start with lower limits takes nothing back, and refuses what goes beyond
     const [keys, state] = [await keysOf(before), stateOf(before)];
     await lab.stopNode(1);
 
-    setLimits(lab, LOWEST);
+    setLimits(lab, LOWEST_LIMITS);
     const { node, store } = await lab.startNode(1);
     await node.whenApplied(20_000);
     assert.equal(await keysOf(lab.node(1)), keys);
     assert.equal(stateOf(lab.node(1)), state);
-    await assertRefusals(store);
+    await assertLimitsEnforced(store);
     assert.equal(await keysOf(lab.node(1)), keys);
 
     // The flushed state survives a restart as well.
@@ -128,7 +128,11 @@ test('a start with lower limits takes nothing back, and refuses what goes beyond
 test('nodes with different limits hold the same: those of the leader decide', async () => {
   const lab = ClusterLab.create(3, {}, 1);
   try {
-    const settings = [{}, LOWEST, { ...LOWEST, maxDeleteRangeKeys: 5, maxLeaseKeys: 2, maxSessions: 3 }];
+    const settings = [
+      {},
+      LOWEST_LIMITS,
+      { ...LOWEST_LIMITS, maxDeleteRangeKeys: 5, maxLeaseKeys: 2, maxSessions: 3 },
+    ];
     for (const [at, limits] of settings.entries()) {
       setLimits(lab, limits);
       await lab.startNode(at + 1);
@@ -141,7 +145,7 @@ test('nodes with different limits hold the same: those of the leader decide', as
       }, `node ${id} to lead`);
       const leader = lab.node(id);
       if (id === 1) await fill(leader);
-      else await assertRefusals(leader.store);
+      else await assertLimitsEnforced(leader.store);
       await assertSameState(lab, [1, 2, 3]);
       assert.equal(stateOf(lab.node(2)), stateOf(lab.node(1)));
       assert.equal(stateOf(lab.node(3)), stateOf(lab.node(1)));

@@ -7,8 +7,10 @@ import { test } from '../suite.ts';
 
 const SECOND = 1_000;
 /** Shorter than the minutes used in production, because simulating time also costs CPU time. */
-const SPAN = 10 * SECOND;
-const REPLACING: ConfigInput = { membership: { replaceAfterMs: 3 * SPAN, newLeaderWaitMs: SPAN } };
+const PERIOD_MS = 10 * SECOND;
+const AUTO_REPLACE_CONFIG: ConfigInput = {
+  membership: { replaceAfterMs: 3 * PERIOD_MS, newLeaderWaitMs: PERIOD_MS },
+};
 /** Longer ticks speed up the simulation. */
 const RAFT = { tickMs: 50 };
 
@@ -17,12 +19,16 @@ function configuration(world: World) {
   return { voters, learners, votersOutgoing };
 }
 
-const settled = (voters: number[], learners: number[] = []) => ({ voters, learners, votersOutgoing: [] });
+const stableConfiguration = (voters: number[], learners: number[] = []) => ({
+  voters,
+  learners,
+  votersOutgoing: [],
+});
 
-async function inWorld(
+async function withWorld(
   nodes: number,
   body: (world: World) => Promise<void>,
-  config = REPLACING,
+  config = AUTO_REPLACE_CONFIG,
 ): Promise<void> {
   const world = new World({ seed: 5, nodes, config: { ...config, raft: RAFT } });
   try {
@@ -31,7 +37,7 @@ async function inWorld(
         await world.start();
         await body(world);
       },
-      { maxEvents: 20_000_000, deadlineMs: 600 * SPAN },
+      { maxEvents: 20_000_000, deadlineMs: 600 * PERIOD_MS },
     );
   } finally {
     world.close();
@@ -42,29 +48,29 @@ const followerOf = (world: World): number =>
   world.running().find(({ id }) => id !== world.leader()!.id && world.isFounder(id))!.id;
 
 test('a member that stays away is replaced by the spare, is told so when it comes back, and can be a spare itself', async () => {
-  await inWorld(3, async (world) => {
+  await withWorld(3, async (world) => {
     const { store } = world.client('client');
     await store.put('before', '1');
     const spare = await world.addMember('spare');
     const dead = followerOf(world);
     // A member that returns before the timeout is not replaced.
     world.crash(dead);
-    await world.sleep(2 * SPAN);
+    await world.sleep(2 * PERIOD_MS);
     await world.startNode(dead);
-    await world.sleep(5 * SPAN);
-    assert.equal(configuration(world), settled([1, 2, 3], [spare]));
+    await world.sleep(5 * PERIOD_MS);
+    assert.equal(configuration(world), stableConfiguration([1, 2, 3], [spare]));
 
     world.crash(dead);
-    await world.sleep(SPAN);
+    await world.sleep(PERIOD_MS);
     const told = memberHealthOf([world.leader()!.node!.service.status()], dead);
-    assert.ok(Math.abs(told.silentMs! - SPAN) < 2 * SECOND, String(told.silentMs));
-    assert.ok(Math.abs(told.replacedInMs! - 2 * SPAN) < 2 * SECOND, String(told.replacedInMs));
+    assert.ok(Math.abs(told.silentMs! - PERIOD_MS) < 2 * SECOND, String(told.silentMs));
+    assert.ok(Math.abs(told.replacedInMs! - 2 * PERIOD_MS) < 2 * SECOND, String(told.replacedInMs));
     assert.ok(memberHealthOf([world.leader()!.node!.service.status()], spare).isSpare);
-    await world.sleep(1.8 * SPAN);
-    assert.equal(configuration(world), settled([1, 2, 3], [spare]));
+    await world.sleep(1.8 * PERIOD_MS);
+    assert.equal(configuration(world), stableConfiguration([1, 2, 3], [spare]));
     await world.sleep(4 * SECOND);
     const voters = [1, 2, 3, spare].filter((id) => id !== dead);
-    assert.equal(configuration(world), settled(voters));
+    assert.equal(configuration(world), stableConfiguration(voters));
 
     // Crash another follower to show that the new member counts toward the quorum.
     world.crash(followerOf(world));
@@ -81,37 +87,37 @@ test('a member that stays away is replaced by the spare, is told so when it come
 });
 
 test('without a spare nobody is removed; one that comes later takes the place', async () => {
-  await inWorld(3, async (world) => {
+  await withWorld(3, async (world) => {
     const dead = followerOf(world);
     world.crash(dead);
-    await world.sleep(5 * SPAN);
-    assert.equal(configuration(world), settled([1, 2, 3]));
+    await world.sleep(5 * PERIOD_MS);
+    assert.equal(configuration(world), stableConfiguration([1, 2, 3]));
     const spare = await world.addMember('spare');
     await world.sleep(30 * SECOND);
-    assert.equal(configuration(world), settled([1, 2, 3, spare].filter((id) => id !== dead)));
+    assert.equal(configuration(world), stableConfiguration([1, 2, 3, spare].filter((id) => id !== dead)));
   });
 });
 
 test('more than a minority that is silent is a partition: nobody is replaced', async () => {
-  await inWorld(5, async (world) => {
+  await withWorld(5, async (world) => {
     const spares = [await world.addMember('spare'), await world.addMember('spare')];
     const { id } = world.leader()!;
     const others = [1, 2, 3, 4, 5].filter((other) => other !== id);
     world.partition(others.slice(0, 3), [id, others[3]!, ...spares]);
-    await world.sleep(6 * SPAN);
+    await world.sleep(6 * PERIOD_MS);
     for (const node of world.running()) assert.equal(node.configuration!.voters, [1, 2, 3, 4, 5]);
   });
 });
 
 test('two of five are replaced one after the other, with five voters at any time', async () => {
-  await inWorld(5, async (world) => {
+  await withWorld(5, async (world) => {
     const spares = [await world.addMember('spare'), await world.addMember('spare')];
     const dead = [followerOf(world)];
     world.crash(dead[0]!);
     dead.push(followerOf(world));
     world.crash(dead[1]!);
     const seen = new Set<string>();
-    const deadlineMs = world.nowMs + 5 * SPAN;
+    const deadlineMs = world.nowMs + 5 * PERIOD_MS;
     while (world.nowMs < deadlineMs) {
       const { voters, votersOutgoing } = configuration(world);
       assert.is(voters.length, 5);
@@ -121,18 +127,18 @@ test('two of five are replaced one after the other, with five voters at any time
     }
     assert.is(seen.size, 3);
     const left = [1, 2, 3, 4, 5].filter((id) => !dead.includes(id));
-    assert.equal(configuration(world), settled([...left, ...spares]));
+    assert.equal(configuration(world), stableConfiguration([...left, ...spares]));
   });
 });
 
 test('a new leader counts anew, so that a change of leaders never replaces anybody early', async () => {
-  await inWorld(3, async (world) => {
+  await withWorld(3, async (world) => {
     await world.addMember('spare');
     const dead = followerOf(world);
     world.crash(dead);
-    await world.sleep(2.8 * SPAN);
+    await world.sleep(2.8 * PERIOD_MS);
     await world.admin().moveLeader(followerOf(world));
-    await world.sleep(2.8 * SPAN);
+    await world.sleep(2.8 * PERIOD_MS);
     assert.ok(configuration(world).voters.includes(dead));
     await world.sleep(5 * SECOND);
     assert.not(configuration(world).voters.includes(dead));
@@ -140,32 +146,32 @@ test('a new leader counts anew, so that a change of leaders never replaces anybo
 });
 
 test('time in which the leader was stopped is nobody else’s silence', async () => {
-  await inWorld(3, async (world) => {
+  await withWorld(3, async (world) => {
     await world.addMember('spare');
     // Pause all nodes, as if their host were suspended.
     const all = world.running().map(({ id }) => id);
     const slow = followerOf(world);
     for (const id of all) world.pause(id);
-    await world.sleep(20 * SPAN);
+    await world.sleep(20 * PERIOD_MS);
     for (const id of all) if (id !== slow) world.resume(id);
-    await world.sleep(SPAN);
+    await world.sleep(PERIOD_MS);
     world.resume(slow);
-    await world.sleep(5 * SPAN);
+    await world.sleep(5 * PERIOD_MS);
     assert.equal(configuration(world).voters, [1, 2, 3]);
   });
 });
 
 test('nobody is replaced where nobody asked for it', async () => {
-  await inWorld(
+  await withWorld(
     3,
     async (world) => {
       const spare = await world.addMember('spare');
       const dead = followerOf(world);
       world.crash(dead);
-      await world.sleep(6 * SPAN);
-      assert.equal(configuration(world), settled([1, 2, 3], [spare]));
+      await world.sleep(6 * PERIOD_MS);
+      assert.equal(configuration(world), stableConfiguration([1, 2, 3], [spare]));
       const told = memberHealthOf([world.leader()!.node!.service.status()], dead);
-      assert.ok(told.silentMs! > 5.8 * SPAN);
+      assert.ok(told.silentMs! > 5.8 * PERIOD_MS);
       assert.is(told.replacedInMs, undefined);
     },
     {},

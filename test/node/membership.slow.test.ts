@@ -6,7 +6,7 @@ import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, type LabNode, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, type LabNode, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -24,7 +24,7 @@ async function promote(lab: ClusterLab, id: number): Promise<void> {
   }, `node ${id} to be promoted`);
 }
 
-async function sameState(lab: ClusterLab, a: LabNode, b: LabNode): Promise<void> {
+async function assertSameState(lab: ClusterLab, a: LabNode, b: LabNode): Promise<void> {
   await until(
     () => a.node.service.status().appliedIndex === b.node.service.status().appliedIndex,
     `nodes ${a.id} and ${b.id} to be equally far`,
@@ -48,7 +48,7 @@ test('a cluster grows from one to three and shrinks back to one under load; noth
     const writers = Promise.all(
       ['a', 'b'].map(async (name) => {
         for (let i = 0; writing; i++) {
-          await persistentPut(lab, `${name}/${i}`, `${i}`);
+          await putWithRetry(lab, `${name}/${i}`, `${i}`);
           acknowledged.set(`${name}/${i}`, `${i}`);
         }
       }),
@@ -70,7 +70,7 @@ test('a cluster grows from one to three and shrinks back to one under load; noth
     );
     const before = acknowledged.size;
     await until(() => acknowledged.size > before + 50, 'writes to three nodes');
-    await sameStateLater(lab);
+    await assertJoinersHaveRevision(lab);
 
     // Remove the initial member first, which forces a leader change.
     for (const id of [1, 2]) {
@@ -92,7 +92,7 @@ test('a cluster grows from one to three and shrinks back to one under load; noth
   }
 });
 
-async function sameStateLater(lab: ClusterLab): Promise<void> {
+async function assertJoinersHaveRevision(lab: ClusterLab): Promise<void> {
   for (const id of [2, 3]) assert.ok(lab.node(id).node.service.status().revision > 0);
 }
 
@@ -132,7 +132,7 @@ test('a node with an empty disk catches up by snapshot when the log no longer ha
     );
     const learner = await lab.join(leader);
     assert.is(learner.node.service.status().role, 'learner');
-    await sameState(lab, leader, learner);
+    await assertSameState(lab, leader, learner);
 
     // After the snapshot, the learner replicates normally and can become a voter.
     await promote(lab, learner.id);
@@ -143,7 +143,7 @@ test('a node with an empty disk catches up by snapshot when the log no longer ha
     lab.crash(learner.id);
     const again = await lab.startNode(learner.id);
     assert.is(text(await again.store.get('key1')), text(await leader.store.get('key1')));
-    await sameState(lab, leader, again);
+    await assertSameState(lab, leader, again);
   } finally {
     await lab.stop();
   }

@@ -39,7 +39,7 @@ interface History {
 }
 
 /** Builds a snapshot followed by dozens of revisions, many of which share a log entry. */
-async function written(): Promise<History> {
+async function buildHistory(): Promise<History> {
   const lab = await ClusterLab.start(1);
   const { store, node } = lab.node(1);
   await store.put('a/before', '0');
@@ -78,18 +78,18 @@ async function entriesOf(disk: MemoryDisk): Promise<Entry[]> {
   return entries;
 }
 
-const history = written();
+const history = buildHistory();
 
 async function* paged(entries: readonly Entry[]): AsyncGenerator<readonly Entry[]> {
   for (let at = 0; at < entries.length; at += 7) yield entries.slice(at, at + 7);
 }
 
-async function* once(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+async function* singleChunk(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
   yield bytes;
 }
 
-const pastOf = ({ snapshot, entries }: Pick<History, 'snapshot' | 'entries'>, moment: ReplayTarget) => ({
-  snapshot: { sizeBytes: snapshot.length, chunks: once(snapshot) },
+const replayInput = ({ snapshot, entries }: Pick<History, 'snapshot' | 'entries'>, moment: ReplayTarget) => ({
+  snapshot: { sizeBytes: snapshot.length, chunks: singleChunk(snapshot) },
   entries: paged(entries),
   moment,
 });
@@ -98,7 +98,7 @@ async function contentAt(moment: ReplayTarget): Promise<{ content: Content; revi
   const disk = new MemoryDisk();
   const past = await openAtPointInTime(
     { disk, path: '/past/tree', ports, config },
-    pastOf(await history, moment),
+    replayInput(await history, moment),
   );
   const content: Content = {};
   for await (const { key, value } of scanPrefix(past, new Uint8Array())) content[text(key)!] = text(value)!;
@@ -134,7 +134,7 @@ test('a log much larger than the memory for it is replayed whole', async () => {
     return { index: last + 1 + i, term, kind: ENTRY_COMMAND, data: builder.finish(testPorts.clock.wallMs()) };
   });
   const place = { disk: new MemoryDisk(), path: '/past/tree', ports, config };
-  const past = await openAtPointInTime(place, pastOf({ snapshot, entries: [...entries, ...more] }, {}));
+  const past = await openAtPointInTime(place, replayInput({ snapshot, entries: [...entries, ...more] }, {}));
   let count = 0;
   for await (const entry of scanPrefix(past, new TextEncoder().encode('large/'))) {
     assert.is(entry.value.length, LARGE_BYTES);
@@ -153,7 +153,7 @@ test('moments that are not there are refused, as are missing entries', async () 
   assert.is(await codeOf(contentAt({ timeMs: 1 })), 'COMPACTED');
   const holed = entries.toSpliced(-3, 1);
   const place = { disk: new MemoryDisk(), path: '/past/tree', ports, config };
-  assert.is(await codeOf(openAtPointInTime(place, pastOf({ snapshot, entries: holed }, {}))), 'CORRUPT');
+  assert.is(await codeOf(openAtPointInTime(place, replayInput({ snapshot, entries: holed }, {}))), 'CORRUPT');
 });
 
 test('founders restored at one moment begin as one cluster', async () => {
@@ -165,7 +165,7 @@ test('founders restored at one moment begin as one cluster', async () => {
   for (const { id } of members) {
     const disk = new MemoryDisk();
     const options = { disk, path: `node-${id}`, ports, config, nodeId: id, members, bumpRevision: 1_000 };
-    const restored = await restoreToPointInTime(options, pastOf(await history, { revision }));
+    const restored = await restoreToPointInTime(options, replayInput(await history, { revision }));
     assert.is(restored.revision, revision + 1_000);
     assert.is(restored.pastRevision, revision);
     ids.add(restored.clusterId);
@@ -191,7 +191,7 @@ test('a full disk ends the work wherever it is, and leaves nothing behind', asyn
   for (let capacityBytes = 4_000; outcomes.at(-1) !== 'fine'; capacityBytes += 4_000) {
     const disk = new MemoryDisk({ capacityBytes });
     const options = { disk, path: '/new', ports, config, nodeId: 1, members, bumpRevision: 0 };
-    outcomes.push(await codeOf(restoreToPointInTime(options, pastOf(await history, {}))));
+    outcomes.push(await codeOf(restoreToPointInTime(options, replayInput(await history, {}))));
     const isThere = outcomes.at(-1) === 'fine';
     assert.equal([await disk.exists('/new'), await disk.exists('/new.restoring')], [isThere, false]);
   }

@@ -21,7 +21,7 @@ const prefixOf = (text: string): Uint8Array => storedKey(new TextEncoder().encod
 function setQuota(service: KvService, prefix: string, maxBytes: number, maxKeys: number): Promise<number> {
   return service.quotas.set(prefixOf(prefix), { maxBytes, maxKeys, maxRequestsPerSecond: 0 });
 }
-async function counted(service: KvService): Promise<readonly QuotaUsage[]> {
+async function waitForUsage(service: KvService): Promise<readonly QuotaUsage[]> {
   let quotas: readonly QuotaUsage[] = [];
   await until(async () => {
     ({ quotas } = await service.quotas.list());
@@ -42,7 +42,7 @@ test('what was there is counted while writes go on; then every node refuses what
     await setQuota(follower.node.service, 'a/', 0, 1_250);
     const writes = Array.from({ length: 50 }, (_, i) => store.put(`a/x${i}`, 'v'));
     await Promise.all([...writes, ...Array.from({ length: 100 }, (_, i) => store.delete(`a/${i}`))]);
-    const [quota] = await counted(follower.node.service);
+    const [quota] = await waitForUsage(follower.node.service);
     let bytes = 0;
     let keys = 0;
     for await (const entry of store.scan({ prefix: 'a/' })) {
@@ -69,10 +69,10 @@ test('quotas outlive leaders, crashes and flushes', () =>
     const leader = await lab.leader();
     await leader.store.put('a/1', 'four');
     await setQuota(leader.node.service, 'a/', 10, 0);
-    await counted(leader.node.service);
+    await waitForUsage(leader.node.service);
     lab.crash(leader.id);
     const next = await lab.leader();
-    assert.equal(usage((await counted(next.node.service))[0]!), [7, 1]);
+    assert.equal(usage((await waitForUsage(next.node.service))[0]!), [7, 1]);
     assert.is(await codeOf(next.store.put('a/2', 'x')), 'QUOTA_EXCEEDED');
     await next.store.put('a/2', '');
     await lab.startNode(leader.id);
@@ -89,7 +89,7 @@ test('keys and leases that end by themselves make room', () =>
   withLab(1, async (lab) => {
     const { store, node } = await lab.leader();
     await setQuota(node.service, '', 0, 1);
-    await counted(node.service);
+    await waitForUsage(node.service);
     await store.put('a', 'v', { ttlMs: 300 });
     assert.is(await codeOf(store.put('b', 'v')), 'QUOTA_EXCEEDED');
     await until(async () => (await codeOf(store.put('b', 'v'))) === 'fine', 'the room');
@@ -102,7 +102,7 @@ test('a count that compaction overtakes, or that nobody waits for any more, is g
     for (let i = 0; i < 3_000; i++) await store.put(`a/${i}`, 'v');
     const { engine, stateMachine } = node.parts.storage;
     await setQuota(node.service, 'a/', 0, 9_999);
-    await counted(node.service);
+    await waitForUsage(node.service);
     const proposed: Uint8Array[] = [];
     let between: (() => Promise<unknown>) | undefined;
     let scans = 0;
@@ -143,7 +143,7 @@ test('a count that compaction overtakes, or that nobody waits for any more, is g
     count.run();
     await until(async () => between === undefined, 'the page');
     // The node's own background task counts the quota at its new revision.
-    assert.is((await counted(node.service))[0]!.keys, 3_000);
+    assert.is((await waitForUsage(node.service))[0]!.keys, 3_000);
     assert.is(proposed.length, 0);
   }));
 

@@ -37,10 +37,10 @@ test('a small commit is announced at once, a large one within 5 ms of the first'
   const { time, sent, commit } = setUp();
   commit(1_000, append(2, 1));
   commit(100_000, append(2, 2));
-  await time.pass(4);
+  await time.advance(4);
   commit(100_000, append(2, 3));
   assert.equal(sent, [append(2, 1)]);
-  await time.pass(1);
+  await time.advance(1);
   assert.equal(sent, [append(2, 1), append(2, 3)]);
 });
 
@@ -60,7 +60,7 @@ test('a peer that forwards calls does not wait, and a closed outbox sends nothin
   outbox.noteRequest(2);
   commit(100_000, append(2, 1), append(3, 1));
   outbox.close();
-  await time.pass(1_000);
+  await time.advance(1_000);
   commit(100_000, append(2, 2));
   assert.equal(sent, [append(2, 1)]);
 });

@@ -10,7 +10,7 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -33,7 +33,7 @@ test('a node that is cut off refuses linearizable and sequential reads and still
   const lab = await ClusterLab.start(3);
   try {
     const cut = lab.follower(await lab.leader());
-    await persistentPut(lab, 'x', 'old');
+    await putWithRetry(lab, 'x', 'old');
     await until(
       async () => text(await cut.store.get('x', { level: 'eventual' })) === 'old',
       'the follower to apply',

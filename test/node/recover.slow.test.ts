@@ -22,11 +22,11 @@ useVirtualTime();
 
 const PATH = 'node-2';
 const KEYS = 30;
-const BUMP = 1_000;
+const REVISION_BUMP = 1_000;
 const SWAP_OPERATIONS = 40;
 const config = parseConfig(LAB_CONFIG);
 
-interface Left {
+interface SurvivorState {
   readonly disk: MemoryDisk;
   readonly revision: number;
   readonly clusterId: string;
@@ -36,7 +36,7 @@ interface Left {
  * Returns the disk of a follower in a three-node cluster. Half its keys are flushed and the rest are only in
  * the log.
  */
-async function survivor(): Promise<Left> {
+async function createSurvivor(): Promise<SurvivorState> {
   const lab = await ClusterLab.start(3);
   const { store, node } = await lab.leader();
   let revision = 0;
@@ -56,7 +56,7 @@ async function survivor(): Promise<Left> {
   return { disk, revision, clusterId };
 }
 
-const left = survivor();
+const sharedSurvivor = createSurvivor();
 
 async function recover(disk: MemoryDisk, confirm = true): Promise<RecoverResult | undefined> {
   return recoverDirectory({
@@ -64,7 +64,7 @@ async function recover(disk: MemoryDisk, confirm = true): Promise<RecoverResult 
     path: PATH,
     ports: testPorts,
     config,
-    bumpRevision: BUMP,
+    bumpRevision: REVISION_BUMP,
     confirm: async () => confirm,
   });
 }
@@ -81,26 +81,26 @@ async function withNodeOn(disk: MemoryDisk, use: (lab: ClusterLab) => Promise<vo
   }
 }
 
-async function expectEverything(disk: MemoryDisk, { revision, clusterId }: Left): Promise<void> {
+async function assertRecovered(disk: MemoryDisk, { revision, clusterId }: SurvivorState): Promise<void> {
   await withNodeOn(disk, async (lab) => {
     const { store, node } = lab.node(2);
     for (let i = 0; i < KEYS; i++) assert.is(text(await store.get(`k${i}`)), `${i}`);
-    assert.is(node.service.status().revision, revision + BUMP);
+    assert.is(node.service.status().revision, revision + REVISION_BUMP);
     assert.is.not(node.identity.clusterId, clusterId);
     assert.is((await failureOf(store.get('k1', { revision }))).code, 'COMPACTED');
-    assert.is((await store.put('after', 'it')).revision, revision + BUMP + 1);
+    assert.is((await store.put('after', 'it')).revision, revision + REVISION_BUMP + 1);
   });
 }
 
 test('the survivor has everything, leads alone under a new id, and empty nodes join it', async () => {
-  const whole = await left;
+  const whole = await sharedSurvivor;
   const disk = whole.disk.fork();
   const result = await recover(disk);
   assert.is(result?.nodeId, 2);
   assert.ok(await disk.exists(`${PATH}/tree${result?.setAside}`));
   assert.equal((await checkDirectory(disk, PATH, () => undefined)).damages, []);
   assert.match((await failureOf(recover(disk))).message, 'cluster of one');
-  await expectEverything(disk.fork(), whole);
+  await assertRecovered(disk.fork(), whole);
   await withNodeOn(disk, async (lab) => {
     lab.disks.set(3, new MemoryDisk());
     const joined = await lab.join(lab.node(2));
@@ -113,7 +113,7 @@ test('the survivor has everything, leads alone under a new id, and empty nodes j
 });
 
 test('a crash at any operation loses nothing: the directory is the old one, or asking again ends the recovery', async () => {
-  const whole = await left;
+  const whole = await sharedSurvivor;
   const probe = whole.disk.fork();
   const before = probe.operations;
   await recover(probe);
@@ -129,12 +129,12 @@ test('a crash at any operation loses nothing: the directory is the old one, or a
     const again = await recover(disk).catch((error: Error) => error);
     if (again instanceof Error) assert.match(again.message, 'cluster of one', where);
     assert.equal((await checkDirectory(disk, PATH, () => undefined)).damages, [], where);
-    if (at % 6 === 0) await expectEverything(disk, whole);
+    if (at % 6 === 0) await assertRecovered(disk, whole);
   }
 });
 
 test('a node does not start from a directory whose recovery was cut off', async () => {
-  const { disk: whole } = await left;
+  const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   await disk.makeDirectory(`${PATH}/recovery`);
   const file = await disk.open(`${PATH}/recovery/node.json`, 'create');
@@ -144,7 +144,7 @@ test('a node does not start from a directory whose recovery was cut off', async 
 });
 
 test('nothing changes unless it is confirmed, and the one who confirms is told what is left', async () => {
-  const { disk, clusterId } = await left;
+  const { disk, clusterId } = await sharedSurvivor;
   const copy = disk.fork();
   const operations = copy.operations;
   assert.is(await recover(copy, false), undefined);
@@ -158,7 +158,7 @@ test('nothing changes unless it is confirmed, and the one who confirms is told w
 });
 
 test('of a damaged log the part before the damage is kept, and the damage is told', async () => {
-  const { disk: whole } = await left;
+  const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   const segment = `${PATH}/log/${(await disk.list(`${PATH}/log`)).at(-1)}`;
   const { lastIndex } = await inspectSurvivor(disk, PATH);
@@ -175,7 +175,7 @@ test('of a damaged log the part before the damage is kept, and the damage is tol
 });
 
 test('a file system without second names gets copies of the tables', async () => {
-  const { disk: whole } = await left;
+  const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   disk.link = (_from, to) => Promise.reject(new DiskError('PERMISSION', to, 'no links here'));
   await recover(disk);
@@ -188,7 +188,7 @@ test('a file system without second names gets copies of the tables', async () =>
 });
 
 test('refused: directories without a node, without data, of a node that runs', async () => {
-  const { disk: whole } = await left;
+  const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   const lock = await disk.lock(PATH);
   assert.is((await failureOf(recover(disk))).code, 'LOCKED');

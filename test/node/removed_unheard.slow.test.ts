@@ -18,7 +18,7 @@ import { test } from '../suite.ts';
 import { tcpTransport } from '../transports/tcp_lab.ts';
 import { until } from '../waiting.ts';
 import { LAB_CONFIG } from './cluster_lab.ts';
-import { diskOfThisLife } from './disk_of_this_life.ts';
+import { diskUntilCrash } from './disk_of_this_life.ts';
 
 const config = parseConfig(LAB_CONFIG);
 
@@ -35,7 +35,7 @@ function startNode(id: number, disk: MemoryDisk, members: readonly Member[]): Pr
     path: 'node',
     config,
     ports: realPorts(),
-    disk: diskOfThisLife(disk),
+    disk: diskUntilCrash(disk),
     logger: silentLogger,
     version: 'test',
     pid: id,

@@ -13,7 +13,7 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, health, type LabNode, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, health, type LabNode, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -29,7 +29,7 @@ const textOf = (i: number): string => `<value of ${keyOf(i)}>${'.'.repeat(1_500)
 
 const labs: ClusterLab[] = [];
 
-async function filled(count: number, config: ConfigInput = CONFIG): Promise<ClusterLab> {
+async function startWithData(count: number, config: ConfigInput = CONFIG): Promise<ClusterLab> {
   const lab = await ClusterLab.start(count, config);
   labs.push(lab);
   const { store } = await lab.leader();
@@ -47,7 +47,7 @@ async function tableFiles(lab: ClusterLab, id: number): Promise<string[]> {
 }
 
 /** Waits until a key is flushed, then flips a bit of its value in the node's tables. */
-async function rot(lab: ClusterLab, id: number, i: number): Promise<void> {
+async function corruptValue(lab: ClusterLab, id: number, i: number): Promise<void> {
   const disk = lab.disks.get(id) as MemoryDisk;
   let damaged = 0;
   await until(
@@ -66,13 +66,13 @@ async function rot(lab: ClusterLab, id: number, i: number): Promise<void> {
   );
 }
 
-async function mended(lab: ClusterLab, id: number): Promise<void> {
+async function waitForRepair(lab: ClusterLab, id: number): Promise<void> {
   await until(() => lab.nodes.has(id) && health(lab.node(id)) === 'ok', `node ${id} to be whole`);
   assert.is(lab.node(id).ended.is, false, `node ${id} runs: ${lab.node(id).ended.reason?.message}`);
 }
 
 /** Asserts that the node returns the expected value for every key. */
-async function holdsAll(node: LabNode, changed: ReadonlyMap<string, string> = new Map()): Promise<void> {
+async function assertAllKeys(node: LabNode, changed: ReadonlyMap<string, string> = new Map()): Promise<void> {
   const expected = new Map(changed);
   for (let i = 0; i < KEYS; i++) if (!expected.has(keyOf(i))) expected.set(keyOf(i), textOf(i));
   for await (const { key, value } of node.store.scan({ prefix: 'key-' })) {
@@ -84,57 +84,57 @@ async function holdsAll(node: LabNode, changed: ReadonlyMap<string, string> = ne
 }
 
 /** Asserts that `kvorum check` finds no damage on the node's disk. */
-async function soundDisk(lab: ClusterLab, id: number): Promise<void> {
+async function assertDiskIntact(lab: ClusterLab, id: number): Promise<void> {
   const report = await checkDirectory(lab.disks.get(id)!.fork(), `node-${id}`, () => undefined);
   assert.equal(report.damages, []);
 }
 
 test('a follower with a damaged table fails reads of it alone, and mends itself', async () => {
-  const lab = await filled(3);
+  const lab = await startWithData(3);
   const leader = await lab.leader();
   const node = lab.follower(leader);
-  await rot(lab, node.id, 7);
+  await corruptValue(lab, node.id, 7);
   assert.is(await codeOf(node.store.get(keyOf(7), { level: 'eventual' })), 'CORRUPT');
   assert.is(text(await node.store.get(keyOf(700), { level: 'eventual' })), textOf(700));
   assert.is(health(node), 'CORRUPT');
   assert.is(text(await leader.store.get(keyOf(7))), textOf(7));
-  await mended(lab, node.id);
-  await holdsAll(node);
-  await soundDisk(lab, node.id);
+  await waitForRepair(lab, node.id);
+  await assertAllKeys(node);
+  await assertDiskIntact(lab, node.id);
 });
 
 test('a leader with a damaged table hands over and mends itself', async () => {
-  const lab = await filled(3);
+  const lab = await startWithData(3);
   const leader = await lab.leader();
-  await rot(lab, leader.id, 7);
+  await corruptValue(lab, leader.id, 7);
   assert.is(await codeOf(leader.store.get(keyOf(7))), 'CORRUPT');
-  await mended(lab, leader.id);
-  await persistentPut(lab, 'after', 'it');
-  await holdsAll(leader);
-  await soundDisk(lab, leader.id);
+  await waitForRepair(lab, leader.id);
+  await putWithRetry(lab, 'after', 'it');
+  await assertAllKeys(leader);
+  await assertDiskIntact(lab, leader.id);
 });
 
 for (const role of ['leader', 'follower'] as const) {
   test(`writes that go on without a pause do not keep a ${role} from mending itself`, async () => {
-    const lab = await filled(3);
+    const lab = await startWithData(3);
     const leader = await lab.leader();
     const node = role === 'leader' ? leader : lab.follower(leader);
-    await rot(lab, node.id, 7);
+    await corruptValue(lab, node.id, 7);
     let writing = true;
     let written = 0;
     const write = async (): Promise<void> => {
-      while (writing) await persistentPut(lab, `w${written}`, String(written++).padEnd(500));
+      while (writing) await putWithRetry(lab, `w${written}`, String(written++).padEnd(500));
     };
     const writers = Promise.all([write(), write(), write()]);
     try {
       await until(() => written > 20, 'writes');
       assert.is(await codeOf(node.store.get(keyOf(7), { level: 'eventual' })), 'CORRUPT');
-      await mended(lab, node.id);
+      await waitForRepair(lab, node.id);
     } finally {
       writing = false;
       await writers;
     }
-    await holdsAll(node);
+    await assertAllKeys(node);
     let count = 0;
     for await (const { key, value } of node.store.scan({ prefix: 'w' })) {
       assert.is(Number(text(value)), Number(text(key)!.slice(1)));
@@ -144,10 +144,10 @@ for (const role of ['leader', 'follower'] as const) {
   });
 
   test(`a ${role} whose entry meets the damage goes on with it after the repair`, async () => {
-    const lab = await filled(3);
+    const lab = await startWithData(3);
     const leader = await lab.leader();
     const node = role === 'leader' ? leader : lab.follower(leader);
-    await rot(lab, node.id, 7);
+    await corruptValue(lab, node.id, 7);
     const other = [...lab.nodes.values()].find(({ id }) => id !== node.id)!;
     // The entry must be atomic. Changes made before it hit the damage must be neither partially visible nor
     // applied twice.
@@ -157,21 +157,21 @@ for (const role of ['leader', 'follower'] as const) {
       async () => (await codeOf(other.store.batch(batch, { timeoutMs: 2_000 }))) === 'fine',
       'the batch',
     );
-    await mended(lab, node.id);
-    await holdsAll(node, changed);
+    await waitForRepair(lab, node.id);
+    await assertAllKeys(node, changed);
     const versions = await Promise.all(
       [...lab.nodes.values()].map(async ({ store }) => (await store.getEntry(keyOf(3)))!.version),
     );
     assert.is(new Set(versions).size, 1, `versions ${versions}`);
-    await soundDisk(lab, node.id);
+    await assertDiskIntact(lab, node.id);
   });
 }
 
 test('a repair outlives the crash of the node that it is made from, and a restart in the middle', async () => {
-  const lab = await filled(3);
+  const lab = await startWithData(3);
   const leader = await lab.leader();
   const node = lab.follower(leader);
-  await rot(lab, node.id, 7);
+  await corruptValue(lab, node.id, 7);
   assert.is(await codeOf(node.store.get(keyOf(7), { level: 'eventual' })), 'CORRUPT');
   await until(
     async () => (await lab.disks.get(node.id)!.list(`node-${node.id}/snapshots`)).length > 0,
@@ -179,12 +179,12 @@ test('a repair outlives the crash of the node that it is made from, and a restar
   );
   lab.crash(leader.id);
   await lab.startNode(leader.id);
-  await mended(lab, node.id);
-  await holdsAll(node);
+  await waitForRepair(lab, node.id);
+  await assertAllKeys(node);
 
-  await rot(lab, node.id, 9);
+  await corruptValue(lab, node.id, 9);
   // Do not await yet: if the damaged node is the leader, the put succeeds only after the repair.
-  const put = persistentPut(lab, keyOf(9), 'nine');
+  const put = putWithRetry(lab, keyOf(9), 'nine');
   await until(() => health(node) === 'CORRUPT', 'the damage to be met');
   lab.crash(node.id);
   const again = await lab.startNode(node.id);
@@ -193,14 +193,14 @@ test('a repair outlives the crash of the node that it is made from, and a restar
     const code = await codeOf(again.store.get(keyOf(9), { level: 'eventual', timeoutMs: 500 }));
     return code === 'fine';
   }, 'the damage to be mended');
-  await mended(lab, node.id);
-  await holdsAll(again, new Map([[keyOf(9), 'nine']]));
+  await waitForRepair(lab, node.id);
+  await assertAllKeys(again, new Map([[keyOf(9), 'nine']]));
 });
 
 test('three nodes that are damaged at different places give no wrong data and stay up', async () => {
-  const lab = await filled(3);
+  const lab = await startWithData(3);
   for (const id of [1, 2, 3]) {
-    await rot(lab, id, id * 100);
+    await corruptValue(lab, id, id * 100);
   }
   for (const id of [1, 2, 3]) {
     assert.is(await codeOf(lab.node(id).store.get(keyOf(id * 100), { level: 'eventual' })), 'CORRUPT');
@@ -209,14 +209,14 @@ test('three nodes that are damaged at different places give no wrong data and st
     const { store } = lab.node(id);
     assert.is(text(await store.get(keyOf(700), { level: 'eventual' })), textOf(700));
   }
-  await persistentPut(lab, 'after', 'it');
+  await putWithRetry(lab, 'after', 'it');
   for (const { ended } of lab.nodes.values()) assert.is(ended.is, false);
 });
 
 test('a node that is alone serves what is whole and refuses writes that need what is not', async () => {
-  const lab = await filled(1);
+  const lab = await startWithData(1);
   const node = lab.node(1);
-  await rot(lab, 1, 7);
+  await corruptValue(lab, 1, 7);
   assert.is(await codeOf(node.store.get(keyOf(7))), 'CORRUPT');
   assert.is(await codeOf(node.store.get(keyOf(7))), 'CORRUPT', 'again, not another answer');
   assert.is(text(await node.store.get(keyOf(700))), textOf(700));
@@ -229,9 +229,9 @@ test('a node that is alone serves what is whole and refuses writes that need wha
 });
 
 test('a repair for which there is no room waits for it and does not end the node', async () => {
-  const lab = await filled(3);
+  const lab = await startWithData(3);
   const node = lab.follower(await lab.leader());
-  await rot(lab, node.id, 7);
+  await corruptValue(lab, node.id, 7);
   const disk = lab.disks.get(node.id)!;
   // The disk has enough space to download the snapshot, but not to install it.
   let fetched = false;
@@ -254,22 +254,22 @@ test('a repair for which there is no room waits for it and does not end the node
   assert.is(node.ended.is, false, node.ended.reason?.message);
   assert.is(text(await node.store.get(keyOf(700), { level: 'eventual' })), textOf(700));
   disk.makeRoom();
-  await mended(lab, node.id);
-  await holdsAll(node);
-  await soundDisk(lab, node.id);
+  await waitForRepair(lab, node.id);
+  await assertAllKeys(node);
+  await assertDiskIntact(lab, node.id);
 });
 
 test('the only voter mends itself from a learner', async () => {
-  const lab = await filled(1);
+  const lab = await startWithData(1);
   const voter = lab.node(1);
   const learner = await lab.join(voter);
   const applied = ({ node }: LabNode): number => node.service.status().appliedIndex;
   await until(() => applied(learner) === applied(voter), 'the learner to catch up');
-  await rot(lab, 1, 7);
+  await corruptValue(lab, 1, 7);
   assert.is(await codeOf(voter.store.get(keyOf(7))), 'CORRUPT');
-  await mended(lab, 1);
-  await holdsAll(voter);
-  await persistentPut(lab, 'after', 'it');
+  await waitForRepair(lab, 1);
+  await assertAllKeys(voter);
+  await putWithRetry(lab, 'after', 'it');
 });
 
 test.after.each(async () => {

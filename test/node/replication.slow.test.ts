@@ -6,7 +6,7 @@ import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -32,7 +32,7 @@ test('the leader loses power in the middle of writing: no acknowledged write is 
     let writing = true;
     const writer = async (name: string): Promise<void> => {
       for (let i = 0; writing; i++) {
-        await persistentPut(lab, `${name}/${i}`, String(i));
+        await putWithRetry(lab, `${name}/${i}`, String(i));
         acknowledged.set(`${name}/${i}`, String(i));
       }
     };
@@ -57,7 +57,7 @@ test('the leader loses power in the middle of writing: no acknowledged write is 
 test('all nodes lose power at once and start again: the same data at the same revision', async () => {
   const lab = await ClusterLab.start(3);
   try {
-    for (let i = 0; i < 50; i++) await persistentPut(lab, `k${i}`, `v${i}`);
+    for (let i = 0; i < 50; i++) await putWithRetry(lab, `k${i}`, `v${i}`);
     const revision = (await lab.leader()).node.service.status().revision;
     for (const id of [1, 2, 3]) lab.crash(id);
     await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
@@ -109,7 +109,7 @@ test('leadership is handed over without losing a write', async () => {
     const writer = (async () => {
       while (writing) {
         const key = `key${acknowledged.length}`;
-        await persistentPut(lab, key, `value of ${key}`);
+        await putWithRetry(lab, key, `value of ${key}`);
         acknowledged.push(key);
       }
     })();
@@ -147,7 +147,7 @@ test('a node whose disk fails to sync ends itself, and the others go on', async 
       (error: KvError) => assert.is(error.code, 'UNAVAILABLE'),
     );
     lab.nodes.delete(leader.id);
-    await persistentPut(lab, 'y', '2');
+    await putWithRetry(lab, 'y', '2');
     await leader.node.stop().catch(() => undefined);
   } finally {
     await lab.stop();

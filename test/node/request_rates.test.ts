@@ -26,21 +26,21 @@ class Lab {
   }
 
   /** Sends `count` requests and returns how many the limiter admits. */
-  passed(count: number, operation: string, request: unknown): number {
-    let passed = 0;
+  admittedCount(count: number, operation: string, request: unknown): number {
+    let admittedCount = 0;
     for (let i = 0; i < count; i++) {
       try {
         this.rates.begin({ operation, request });
-        passed++;
+        admittedCount++;
       } catch (error) {
         if (!(error instanceof KvError) || error.code !== 'RATE_LIMITED') throw error;
         assert.ok(Number(error.details['retryAfterMs']) > 0 && error.retryable);
       }
     }
-    return passed;
+    return admittedCount;
   }
   get(name: string, count = 100): number {
-    return this.passed(count, 'get', { key: key(name) });
+    return this.admittedCount(count, 'get', { key: key(name) });
   }
 }
 
@@ -66,14 +66,14 @@ test('a request counts once for each quota that it falls under; one that is refu
     put('a/2', ''),
     nested([remove('c')], [compare('version', '=', 'a/3', 0)]),
   ]);
-  assert.is(lab.passed(100, 'write', encodeCommand(many)), 5);
+  assert.is(lab.admittedCount(100, 'write', encodeCommand(many)), 5);
   assert.is(lab.get('a/1'), 5);
 });
 
 test('all kinds of requests: ranges meet what lies in them, and what they lie in', () => {
   const meets = (operation: string, request: unknown): boolean => {
     const lab = new Lab(quota('m', 1));
-    lab.passed(1, operation, request);
+    lab.admittedCount(1, operation, request);
     return lab.get('m1') === 0;
   };
   assert.ok(meets('write', encodeCommand(write(put('m', '')))));

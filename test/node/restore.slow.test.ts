@@ -22,7 +22,7 @@ const ports = testPorts;
 const config = parseConfig(LAB_CONFIG);
 const MEMBERS = [1, 2, 3].map((id) => ({ id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` }));
 
-async function joined(chunks: AsyncIterable<Uint8Array>): Promise<Buffer> {
+async function concatChunks(chunks: AsyncIterable<Uint8Array>): Promise<Buffer> {
   const parts: Uint8Array[] = [];
   for await (const chunk of chunks) parts.push(chunk);
   return Buffer.concat(parts);
@@ -37,7 +37,7 @@ async function diskWith(name: string, content: Uint8Array): Promise<MemoryDisk> 
   return disk;
 }
 
-function restoring(disk: MemoryDisk, more: Partial<RestoreOptions> = {}): RestoreOptions {
+function restoreOptions(disk: MemoryDisk, more: Partial<RestoreOptions> = {}): RestoreOptions {
   const bumpRevision = 1_000;
   return {
     disk,
@@ -83,20 +83,20 @@ async function backup(): Promise<{ plain: Buffer; padded: Buffer; revision: numb
     for (let i = 0; i < 10; i++) await store.delete(`k${i}`);
     await node.service.changeAlarm('raise', { type: 'corrupt', member: 2, byNode: false });
     const { revision, sizeBytes, chunks } = await node.service.snapshot();
-    const plain = await joined(chunks);
+    const plain = await concatChunks(chunks);
     assert.is(plain.length, sizeBytes);
     assert.is(revision, 211);
-    const padded = await joined(withTrailer((await node.service.snapshot()).chunks));
+    const padded = await concatChunks(withTrailer((await node.service.snapshot()).chunks));
     return { plain, padded, revision, clusterId: node.identity.clusterId };
   } finally {
     await lab.stop();
   }
 }
 
-const made = backup();
+const sharedBackup = backup();
 
 test('with its trailer a snapshot is what clients of etcd look for', async () => {
-  const { plain, padded } = await made;
+  const { plain, padded } = await sharedBackup;
   assert.is(padded.length % 512, 32);
   assert.is(padded.length, sizeWithTrailer(plain.length));
   assert.ok(padded.subarray(0, plain.length).equals(plain));
@@ -107,10 +107,10 @@ test('with its trailer a snapshot is what clients of etcd look for', async () =>
 });
 
 test('known failure 26: a store that was restored has a new id, a higher revision, and no history that a client could take up', async () => {
-  const { plain, padded, revision, clusterId } = await made;
+  const { plain, padded, revision, clusterId } = await sharedBackup;
   for (const content of [plain, padded]) {
     const disk = await diskWith('/backup', content);
-    const restored = await restoreDirectory(restoring(disk));
+    const restored = await restoreDirectory(restoreOptions(disk));
     assert.is(restored.revision, revision + 1_000);
     assert.is.not(restored.clusterId, clusterId);
     assert.not(await disk.exists('/new.restoring'));
@@ -144,14 +144,14 @@ test('known failure 26: a store that was restored has a new id, a higher revisio
 });
 
 test('three founders from one snapshot are one cluster', async () => {
-  const { plain } = await made;
+  const { plain } = await sharedBackup;
   const network = new MemoryNetwork({ ports });
   const nodes: KvorumNode[] = [];
   const ids = new Set<string>();
   try {
     for (const { id } of MEMBERS) {
       const disk = await diskWith('/backup', plain);
-      const { clusterId } = await restoreDirectory(restoring(disk, { nodeId: id, members: MEMBERS }));
+      const { clusterId } = await restoreDirectory(restoreOptions(disk, { nodeId: id, members: MEMBERS }));
       ids.add(clusterId);
       nodes.push(await startOn(disk, '/new', network));
     }
@@ -168,10 +168,10 @@ test('three founders from one snapshot are one cluster', async () => {
 });
 
 test('refused, with nothing left behind: damaged snapshots, directories in use, numbers that make no sense', async () => {
-  const { plain, padded, revision } = await made;
+  const { plain, padded, revision } = await sharedBackup;
   const attempt = async (content: Uint8Array, more: Partial<RestoreOptions> = {}): Promise<string> => {
     const disk = await diskWith('/backup', content);
-    const code = await codeOf(restoreDirectory(restoring(disk, more)));
+    const code = await codeOf(restoreDirectory(restoreOptions(disk, more)));
     if (code !== 'fine')
       assert.equal([await disk.exists('/new'), await disk.exists('/new.restoring')], [false, false]);
     return code;
@@ -194,9 +194,9 @@ test('refused, with nothing left behind: damaged snapshots, directories in use, 
   assert.is(await attempt(plain, { file: '/none' }), 'NOT_FOUND');
 
   const disk = await diskWith('/backup', plain);
-  const restored = await restoreDirectory(restoring(disk, { bumpRevision: 0 }));
+  const restored = await restoreDirectory(restoreOptions(disk, { bumpRevision: 0 }));
   assert.is(restored.revision, revision);
-  assert.is(await codeOf(restoreDirectory(restoring(disk))), 'INVALID_ARGUMENT', 'never over a store');
+  assert.is(await codeOf(restoreDirectory(restoreOptions(disk))), 'INVALID_ARGUMENT', 'never over a store');
 });
 
 test.run();

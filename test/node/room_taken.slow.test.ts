@@ -17,7 +17,7 @@ import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const HURRY = 50;
+const SPEEDUP = 50;
 const BUDGET_MS = timeBudgetMs(15_000, 'KVORUM_CRASH_MS');
 const MIN_RUNS = 6;
 const CONFIG = {
@@ -33,7 +33,7 @@ const CONFIG = {
 } satisfies ConfigInput;
 
 /** Retries a put until it succeeds. Returns the number of rejected attempts. */
-async function putPatiently(node: LabNode, key: string, value: string): Promise<number> {
+async function putWithRetry(node: LabNode, key: string, value: string): Promise<number> {
   for (let refused = 0; ; refused++) {
     try {
       await node.store.put(key, value);
@@ -53,14 +53,14 @@ for (const copyOnWrite of [false, true]) {
     const run = async (at: number): Promise<number> => {
       const disk = new MemoryDisk();
       disk.copyOnWrite = copyOnWrite;
-      const lab = await ClusterLab.start(1, CONFIG, new Map([[1, disk]]), HURRY);
+      const lab = await ClusterLab.start(1, CONFIG, new Map([[1, disk]]), SPEEDUP);
       try {
         const node = lab.node(1);
         const before = disk.operations;
         if (at > 0) disk.takeRoomAt(at, (at % 7) * 10 * KIB);
         const timer = setInterval(() => disk.giveRoom(), 60);
         try {
-          for (let i = 0; i < 60; i++) await putPatiently(node, `k${i % 20}`, `${i}`.padEnd(60 * KIB, '.'));
+          for (let i = 0; i < 60; i++) await putWithRetry(node, `k${i % 20}`, `${i}`.padEnd(60 * KIB, '.'));
         } finally {
           clearInterval(timer);
         }
@@ -87,7 +87,7 @@ for (const copyOnWrite of [false, true]) {
 }
 
 test('a follower whose disk is filled at any operation of an installation catches up when there is room', async () => {
-  const lab = await ClusterLab.start(3, CONFIG, new Map(), HURRY);
+  const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
   try {
     const leader = await lab.leader();
     const { id } = lab.follower(leader);

@@ -24,7 +24,7 @@ const KEYS = 40;
 const CONFIG = { storage: { segmentSizeBytes: 256 * KIB, preallocateBytes: 16 * KIB } };
 
 /** Returns the disk of a stopped store. Half its keys are flushed and the rest are only in the log. */
-async function stopped(): Promise<MemoryDisk> {
+async function stoppedStoreDisk(): Promise<MemoryDisk> {
   const lab = await ClusterLab.start(1, CONFIG);
   const { store } = lab.node(1);
   for (let i = 0; i < KEYS; i++) {
@@ -43,7 +43,7 @@ function salvage(disk: MemoryDisk): Promise<SalvageResult> {
  * Starts the node and counts the surviving keys. Asserts that they form a gap-free prefix of the keys
  * written.
  */
-async function keysIn(disk: MemoryDisk): Promise<number> {
+async function countSurvivingKeys(disk: MemoryDisk): Promise<number> {
   const lab = ClusterLab.create(1, CONFIG, 1);
   lab.disks.set(1, disk);
   const { store } = await lab.startNode(1);
@@ -69,7 +69,7 @@ async function segmentsOf(disk: MemoryDisk): Promise<string[]> {
 }
 
 test('what the tree holds and what the log has left after it is kept, wherever the damage is', async () => {
-  const whole = await stopped();
+  const whole = await stoppedStoreDisk();
   const segments = await segmentsOf(whole);
   assert.ok(segments.length >= 4);
   const damages: Record<string, [(disk: MemoryDisk) => Promise<void> | void, number]> = {
@@ -87,13 +87,13 @@ test('what the tree holds and what the log has left after it is kept, wherever t
     const { damages: left, notes } = await checkDirectory(disk, 'node-1', () => undefined);
     assert.equal(left, [], what);
     assert.ok(notes.some(({ file }) => file === setAside));
-    const count = await keysIn(disk);
+    const count = await countSurvivingKeys(disk);
     assert.ok(count >= atLeast, `${what}: ${count} keys of ${KEYS}`);
   }
 });
 
 test('a crash at any operation of it is made good by asking again', async () => {
-  const whole = await stopped();
+  const whole = await stoppedStoreDisk();
   const segments = await segmentsOf(whole);
   whole.damage(segments[2]!, 100 * KIB, 1);
   const expected = whole.fork();
@@ -113,7 +113,7 @@ test('a crash at any operation of it is made good by asking again', async () => 
 });
 
 test('a sound log is left alone, and so is that of a member of a cluster', async () => {
-  const disk = await stopped();
+  const disk = await stoppedStoreDisk();
   const operations = disk.operations;
   const refused = await failureOf(salvage(disk));
   assert.is(refused.code, 'INVALID_ARGUMENT');

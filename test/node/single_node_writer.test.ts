@@ -29,13 +29,13 @@ import { SingleCommandEntry } from '../../src/wire/commands/entry_codec.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
-import { LateTree } from '../storage/late_tree.ts';
+import { AsyncTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 
 const MIB = 1024 * 1024;
 
-interface Lone {
+interface SingleNode {
   readonly node: KvorumNode;
   readonly store: Store;
   readonly ended: () => KvError | undefined;
@@ -45,7 +45,7 @@ async function start(
   disk: MemoryDisk,
   config: ConfigInput = {},
   batching: 'turn' | 'io' = 'turn',
-): Promise<Lone> {
+): Promise<SingleNode> {
   const ports = realPorts();
   const parsed = parseConfig({
     ...config,
@@ -280,7 +280,7 @@ test('a watch sees what is written within calls, and a learner that joins gets i
 
 test('an entry whose reads must come from the disk is applied when they are there', async () => {
   const ports = realPorts();
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const config = { memtableSizeBytes: MIB, maxFrozenMemtables: 2 };
   const engine = new StorageEngine({ config, tree, ports });
   const { limits } = parseConfig({});

@@ -6,31 +6,31 @@ import type { Ports, TimerHandle, Timers } from '../../src/ports.ts';
 import { testPorts } from '../virtual_time.ts';
 
 /** Shorter delays are not sped up, which leaves Raft ticks unchanged. */
-const HURRY_FROM_MS = 100;
+const SPEEDUP_THRESHOLD_MS = 100;
 
-export class SleepyPorts implements Ports {
+export class PausablePorts implements Ports {
   readonly clock = testPorts.clock;
   readonly random = testPorts.random;
   readonly timers: Timers;
-  #asleep = false;
+  #paused = false;
   /**
    * Callbacks that became due during the pause, in order. Each interval fires only once, as in a real
    * process.
    */
-  readonly #due = new Set<() => void>();
+  readonly #dueCallbacks = new Set<() => void>();
 
-  /** @param hurry divisor for delays of at least `HURRY_FROM_MS` */
+  /** @param hurry divisor for delays of at least `SPEEDUP_THRESHOLD_MS` */
   constructor(hurry = 1) {
     const { timers } = testPorts;
-    const hurried = (ms: number): number => (ms < HURRY_FROM_MS ? ms : Math.max(1, ms / hurry));
+    const hurried = (ms: number): number => (ms < SPEEDUP_THRESHOLD_MS ? ms : Math.max(1, ms / hurry));
     const awake = (run: () => void) => (): void => {
-      if (this.#asleep) this.#due.add(run);
+      if (this.#paused) this.#dueCallbacks.add(run);
       else run();
     };
     const cancellable = (handle: TimerHandle, run: () => void): TimerHandle => ({
       cancel: () => {
         handle.cancel();
-        this.#due.delete(run);
+        this.#dueCallbacks.delete(run);
       },
     });
     this.timers = {
@@ -42,13 +42,13 @@ export class SleepyPorts implements Ports {
   }
 
   sleep(): void {
-    this.#asleep = true;
+    this.#paused = true;
   }
 
   wake(): void {
-    this.#asleep = false;
-    const due = [...this.#due];
-    this.#due.clear();
+    this.#paused = false;
+    const due = [...this.#dueCallbacks];
+    this.#dueCallbacks.clear();
     for (const run of due) run();
   }
 }

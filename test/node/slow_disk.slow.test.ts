@@ -15,7 +15,7 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 
 /** Returns a disk whose operations, except reads, block between `stick` and `release`. */
-function stickyDisk(): { disk: MemoryDisk; stick(): void; release(): void } {
+function stallableDisk(): { disk: MemoryDisk; stick(): void; release(): void } {
   let gate: Promise<void> | undefined;
   let open: () => void = () => undefined;
   const disk = new MemoryDisk({ delay: (operation) => (operation === 'read' ? undefined : gate) });
@@ -34,7 +34,7 @@ function stickyDisk(): { disk: MemoryDisk; stick(): void; release(): void } {
 }
 
 test('a follower whose disk hangs holds nobody up, and catches up when it goes on', async () => {
-  const sticky = stickyDisk();
+  const sticky = stallableDisk();
   const lab = await ClusterLab.start(3, {}, new Map([[3, sticky.disk]]));
   try {
     await until(

@@ -13,7 +13,7 @@ import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const DISK_BYTES = 24 * MIB;
-const HURRY = 20;
+const SPEEDUP = 20;
 /** Use the default sizes, which are too large for this disk. The store must scale them down itself. */
 const CONFIG: ConfigInput = {
   storage: { memtableSizeBytes: 64 * MIB, segmentSizeBytes: 64 * MIB, preallocateBytes: 8 * MIB },
@@ -21,12 +21,12 @@ const CONFIG: ConfigInput = {
 
 async function start(): Promise<{ lab: ClusterLab; node: LabNode; disk: MemoryDisk }> {
   const disk = new MemoryDisk({ capacityBytes: DISK_BYTES });
-  const lab = await ClusterLab.start(1, CONFIG, new Map([[1, disk]]), HURRY);
+  const lab = await ClusterLab.start(1, CONFIG, new Map([[1, disk]]), SPEEDUP);
   return { lab, node: lab.node(1), disk };
 }
 
 /** Returns false if the call fails with NO_SPACE. */
-async function isTaken(call: Promise<unknown>): Promise<boolean> {
+async function isAccepted(call: Promise<unknown>): Promise<boolean> {
   try {
     await call;
     return true;
@@ -42,7 +42,7 @@ test('one key that is written again and again never fills the disk for good', as
     const value = new Uint8Array(512 * KIB);
     for (let i = 0; i < 150; i++)
       await until(
-        () => isTaken(node.store.put('key', value)),
+        () => isAccepted(node.store.put('key', value)),
         `put ${i} of ${(150 * value.length) / DISK_BYTES} disks`,
         WAIT_MS,
       );
@@ -67,7 +67,7 @@ for (const [valueBytes, keepEvery] of [
       let count = 0;
       for (let refused = 0; refused < 3; ) {
         const batch = Array.from({ length: Math.max(1, (64 * KIB) / valueBytes) }, () => count++);
-        const results = await Promise.all(batch.map((i) => isTaken(store.put(`key-${i}`, value))));
+        const results = await Promise.all(batch.map((i) => isAccepted(store.put(`key-${i}`, value))));
         if (!results.every((taken) => taken)) refused++;
       }
       assert.ok(count * valueBytes > DISK_BYTES / 2, `${(count * valueBytes) / MIB} MiB were taken`);
@@ -78,10 +78,10 @@ for (const [valueBytes, keepEvery] of [
       while (doomed.length > 0) {
         const batch = doomed.splice(0, 64);
         const remove = (i: number): Promise<void> =>
-          until(() => isTaken(store.delete(`key-${i}`)), `delete ${i} of ${count}`, WAIT_MS);
+          until(() => isAccepted(store.delete(`key-${i}`)), `delete ${i} of ${count}`, WAIT_MS);
         await Promise.all(batch.map(remove));
       }
-      await until(() => isTaken(store.put('after', value)), 'writes to go on', WAIT_MS);
+      await until(() => isAccepted(store.put('after', value)), 'writes to go on', WAIT_MS);
       // History may use a third of the free space.
       const leftBytes = keepEvery === 0 ? fullBytes / 2 : (2 * fullBytes) / 3;
       await until(() => disk.usedBytes() < leftBytes, `the room to come back, from ${fullBytes} B`, WAIT_MS);

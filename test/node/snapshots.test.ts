@@ -18,7 +18,7 @@ const CONFIGURATION: Configuration = {
  * Creates a fixture that records the chunk acknowledgements passed to Raft. Its repair blocks until the test
  * ends it.
  */
-function createTrial() {
+function createFixture() {
   const ports = new SteppedPorts();
   const answers: [index: number, nextOffset: number][] = [];
   const raft = {
@@ -43,13 +43,13 @@ function createTrial() {
     log: { lastIndex: () => 10 },
     timers: ports.timers,
     onFailure: () => undefined,
-    isWhole: () => false,
+    isIntact: () => false,
   } as unknown as SnapshotsOptions);
   return { ports, answers, raft, applier, snapshots, stored, endPause: (error: Error) => endPause(error) };
 }
 
 test('a chunk that comes while a repair is under way is answered later: Raft takes no other one before', async () => {
-  const { ports, answers, raft, applier, snapshots, stored, endPause } = createTrial();
+  const { ports, answers, raft, applier, snapshots, stored, endPause } = createFixture();
   const file = { path: 's', index: 5, term: 1, sizeBytes: 8, state: new Uint8Array(0) };
   const repair = snapshots.repairWith(file, raft, applier, () => undefined);
   assert.ok(snapshots.installing);

@@ -11,27 +11,27 @@ import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, type LabNode, persistentPut } from './cluster_lab.ts';
+import { ClusterLab, type LabNode, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
 const labs: ClusterLab[] = [];
 
-async function started(count = 3): Promise<ClusterLab> {
+async function startCluster(count = 3): Promise<ClusterLab> {
   const lab = await ClusterLab.start(count);
   labs.push(lab);
-  await until(() => [...lab.nodes.values()].every(follows), 'everybody to follow the leader');
+  await until(() => [...lab.nodes.values()].every(knowsLeader), 'everybody to follow the leader');
   return lab;
 }
 
-const follows = ({ node }: LabNode): boolean => node.service.status().leader !== 0;
+const knowsLeader = ({ node }: LabNode): boolean => node.service.status().leader !== 0;
 
 function stopAll(lab: ClusterLab): Promise<unknown> {
   return Promise.all([...lab.nodes.keys()].map((id) => lab.stopNode(id)));
 }
 
 /** Starts a node that is expected to fail. Returns its startup error, or the reason it shut itself down. */
-async function endOf(lab: ClusterLab, id: number): Promise<KvError | undefined> {
+async function startAndAwaitFailure(lab: ClusterLab, id: number): Promise<KvError | undefined> {
   const starting = lab.startNode(id);
   if ((await codeOf(starting)) !== 'fine') return failureOf(starting);
   const { ended } = await starting;
@@ -41,43 +41,43 @@ async function endOf(lab: ClusterLab, id: number): Promise<KvError | undefined> 
 }
 
 /** Asserts that the node fails with MEMBER_STATE_LOST and explains how to rejoin. */
-async function isRefused(lab: ClusterLab, id: number): Promise<void> {
-  const reason = await endOf(lab, id);
+async function assertStateLost(lab: ClusterLab, id: number): Promise<void> {
+  const reason = await startAndAwaitFailure(lab, id);
   assert.is(reason?.code, 'MEMBER_STATE_LOST', reason?.message);
   assert.match(reason!.message, new RegExp(`kvorum member remove ${id}"`));
   assert.match(reason!.message, /--join/);
 }
 
 /** Returns a copy of the disk of a stopped or running node. */
-function copyOf(lab: ClusterLab, id: number): MemoryDisk {
+function copyDisk(lab: ClusterLab, id: number): MemoryDisk {
   return lab.disks.get(id)!.fork();
 }
 
 test('a founder with an empty disk does not vote, and what was acknowledged with its old one stays', async () => {
-  const lab = await started();
-  await persistentPut(lab, 'before', '1');
+  const lab = await startCluster();
+  await putWithRetry(lab, 'before', '1');
   await lab.stopNode(3);
-  await persistentPut(lab, 'order', 'paid');
+  await putWithRetry(lab, 'order', 'paid');
   lab.crash(1);
   lab.crash(2);
   lab.disks.set(2, new MemoryDisk());
   const third = await lab.startNode(3);
-  await isRefused(lab, 2);
-  await isRefused(lab, 2);
+  await assertStateLost(lab, 2);
+  await assertStateLost(lab, 2);
   assert.is(third.node.service.status().leader, 0, 'node 3 has no majority');
   await lab.startNode(1);
   assert.is(text(await (await lab.leader()).store.get('order')), 'paid');
 });
 
 test('a refused founder gets in again as a new member', async () => {
-  const lab = await started();
+  const lab = await startCluster();
   lab.crash(2);
   lab.disks.set(2, new MemoryDisk());
-  await isRefused(lab, 2);
+  await assertStateLost(lab, 2);
   const leader = await lab.leader();
   await leader.node.service.memberRemove(2);
   const joined = await lab.join(leader);
-  await persistentPut(lab, 'after', 'it');
+  await putWithRetry(lab, 'after', 'it');
   await until(
     async () => text(await joined.store.get('after', { level: 'eventual' })) === 'it',
     'the new member',
@@ -85,8 +85,8 @@ test('a refused founder gets in again as a new member', async () => {
 });
 
 test('two founders that come back empty while the third is away do not begin the cluster anew', async () => {
-  const lab = await started();
-  await persistentPut(lab, 'order', 'paid');
+  const lab = await startCluster();
+  await putWithRetry(lab, 'order', 'paid');
   for (const id of [1, 2, 3]) lab.crash(id);
   for (const id of [1, 2]) lab.disks.set(id, new MemoryDisk());
   const [first, second] = await Promise.all([lab.startNode(1), lab.startNode(2)]);
@@ -103,27 +103,27 @@ test('two founders that come back empty while the third is away do not begin the
 });
 
 test('a directory copied back from before the last start is refused, after a restart of all nodes, too', async () => {
-  const lab = await started();
+  const lab = await startCluster();
   await lab.stopNode(2);
-  const old = copyOf(lab, 2);
+  const old = copyDisk(lab, 2);
   await lab.startNode(2);
-  await persistentPut(lab, 'order', 'paid');
-  await until(() => follows(lab.node(2)), 'node 2 to take part');
+  await putWithRetry(lab, 'order', 'paid');
+  await until(() => knowsLeader(lab.node(2)), 'node 2 to take part');
   await stopAll(lab);
   lab.disks.set(2, old);
   await lab.startNode(3);
-  await isRefused(lab, 2);
+  await assertStateLost(lab, 2);
   // The only remaining peer may not know about the node's later start, so the earlier rejection must persist.
   await lab.stopNode(3);
   assert.match((await failureOf(lab.startNode(2))).message, /copied back from a backup/);
 });
 
 /** Copies a running follower's disk, then has the follower acknowledge an entry that the copy lacks. */
-async function copyOfFollower(lab: ClusterLab): Promise<{ id: number; old: MemoryDisk }> {
+async function staleFollowerDisk(lab: ClusterLab): Promise<{ id: number; old: MemoryDisk }> {
   const leader = await lab.leader();
   const { id } = lab.follower(leader);
-  const old = copyOf(lab, id);
-  await persistentPut(lab, 'order', 'paid');
+  const old = copyDisk(lab, id);
+  await putWithRetry(lab, 'order', 'paid');
   await until(() => {
     const { progress, commit } = leader.node.parts.replication.raft.status();
     return progress.find((peer) => peer.id === id)?.match === commit;
@@ -132,22 +132,22 @@ async function copyOfFollower(lab: ClusterLab): Promise<{ id: number; old: Memor
 }
 
 test('a directory copied while its node ran is refused by a leader that knows what it acknowledged', async () => {
-  const lab = await started();
-  const { id, old } = await copyOfFollower(lab);
+  const lab = await startCluster();
+  const { id, old } = await staleFollowerDisk(lab);
   lab.crash(id);
   lab.disks.set(id, old);
-  await isRefused(lab, id);
+  await assertStateLost(lab, id);
 });
 
 test('a node that led before still knows what was acknowledged to it', async () => {
-  const lab = await started();
-  const { id, old } = await copyOfFollower(lab);
+  const lab = await startCluster();
+  const { id, old } = await staleFollowerDisk(lab);
   lab.crash(id);
   const leader = await lab.leader();
   const { id: next } = lab.follower(leader);
   await leader.node.service.moveLeader(next);
   lab.disks.set(id, old);
-  await isRefused(lab, id);
+  await assertStateLost(lab, id);
 });
 
 async function epochOf(disk: MemoryDisk, id: number): Promise<number> {
@@ -158,31 +158,31 @@ async function epochOf(disk: MemoryDisk, id: number): Promise<number> {
 test('a directory copied while its node ran is refused after a restart of all nodes if an epoch has ended since', async () => {
   const lab = await ClusterLab.start(3, {}, new Map(), 20);
   labs.push(lab);
-  await until(() => [...lab.nodes.values()].every(follows), 'everybody to follow the leader');
+  await until(() => [...lab.nodes.values()].every(knowsLeader), 'everybody to follow the leader');
   const disk = lab.disks.get(2)!;
   const old = disk.fork();
   const before = await epochOf(old, 2);
   await until(async () => {
-    await persistentPut(lab, 'order', 'paid');
+    await putWithRetry(lab, 'order', 'paid');
     return (await epochOf(disk, 2)) >= before + 2;
   }, 'two more epochs');
   await stopAll(lab);
   lab.disks.set(2, old);
   await lab.startNode(3);
-  await isRefused(lab, 2);
+  await assertStateLost(lab, 2);
 });
 
 test('crashes, power cuts of all nodes and a node that stays away keep nobody out', async () => {
-  const lab = await started();
+  const lab = await startCluster();
   for (let round = 0; round < 5; round++) {
-    await persistentPut(lab, 'round', String(round));
+    await putWithRetry(lab, 'round', String(round));
     for (const id of [1, 2, 3]) lab.crash(id);
     const away = (round % 3) + 1;
     const others = [1, 2, 3].filter((id) => id !== away);
     await Promise.all(others.map((id) => lab.startNode(id)));
     assert.is(text(await (await lab.leader()).store.get('round')), String(round));
     await lab.startNode(away);
-    await until(() => follows(lab.node(away)), 'the last one to take part');
+    await until(() => knowsLeader(lab.node(away)), 'the last one to take part');
   }
   for (const { ended } of lab.nodes.values()) assert.is(ended.is, false, ended.reason?.message);
 });
@@ -197,8 +197,8 @@ test('founders that lose their power while the cluster is founded go on with it'
   await Promise.all([1, 2].map((id) => lab.startNode(id)));
   assert.match((await failureOf(lab.node(1).node.waitForLeader(300))).message, /node 3/);
   await lab.startNode(3);
-  await until(() => lab.nodes.size === 3 && [...lab.nodes.values()].every(follows), 'a leader for all');
-  await persistentPut(lab, 'a', '1');
+  await until(() => lab.nodes.size === 3 && [...lab.nodes.values()].every(knowsLeader), 'a leader for all');
+  await putWithRetry(lab, 'a', '1');
 });
 
 test('four of five founders begin; the fifth may come later, and none of them may come back empty', async () => {
@@ -211,55 +211,55 @@ test('four of five founders begin; the fifth may come later, and none of them ma
   );
   await lab.startNode(4);
   await lab.leader();
-  await persistentPut(lab, 'a', '1');
+  await putWithRetry(lab, 'a', '1');
   const fifth = await lab.startNode(5);
-  await until(() => follows(fifth), 'the fifth to take part');
+  await until(() => knowsLeader(fifth), 'the fifth to take part');
   lab.crash(5);
   lab.disks.set(5, new MemoryDisk());
-  await isRefused(lab, 5);
+  await assertStateLost(lab, 5);
 });
 
 test('directories from before epochs were recorded are let in, and an empty one among them is not', async () => {
-  const lab = await started();
-  await persistentPut(lab, 'order', 'paid');
+  const lab = await startCluster();
+  await putWithRetry(lab, 'order', 'paid');
   await stopAll(lab);
   for (const id of [1, 2, 3]) await lab.disks.get(id)!.remove(`node-${id}/epochs.json`);
   lab.disks.set(2, new MemoryDisk());
   await lab.startNode(1);
-  await isRefused(lab, 2);
+  await assertStateLost(lab, 2);
   await lab.startNode(3);
   assert.is(text(await (await lab.leader()).store.get('order')), 'paid');
 });
 
 test('a node that was alone and the members that joined it are let in again', async () => {
-  const lab = await started(1);
+  const lab = await startCluster(1);
   assert.not(await lab.disks.get(1)!.exists('node-1/epochs.json'), 'a node alone keeps no record');
   const second = await lab.join(lab.node(1));
-  await until(() => follows(second), 'the learner to follow');
+  await until(() => knowsLeader(second), 'the learner to follow');
   await until(
     async () => (await codeOf(lab.node(1).node.service.memberPromote(2))) === 'fine',
     'the learner to become a voter',
   );
   for (let round = 0; round < 3; round++) {
-    await persistentPut(lab, 'round', String(round));
+    await putWithRetry(lab, 'round', String(round));
     for (const id of [1, 2]) lab.crash(id);
     await Promise.all([1, 2].map((id) => lab.startNode(id)));
     await lab.leader();
   }
   await stopAll(lab);
-  const old = copyOf(lab, 1);
+  const old = copyDisk(lab, 1);
   await Promise.all([1, 2].map((id) => lab.startNode(id)));
-  await persistentPut(lab, 'order', 'paid');
+  await putWithRetry(lab, 'order', 'paid');
   await stopAll(lab);
   lab.disks.set(1, old);
   await lab.startNode(2);
-  await isRefused(lab, 1);
+  await assertStateLost(lab, 1);
 });
 
 test('with durability "os", a member that lost acknowledged entries with its power is sent them again', async () => {
   const lab = await ClusterLab.start(3, { storage: { durability: 'os' } });
   labs.push(lab);
-  const { id, old } = await copyOfFollower(lab);
+  const { id, old } = await staleFollowerDisk(lab);
   const leader = await lab.leader();
   const { term } = leader.node.service.status();
   lab.crash(id);
@@ -271,8 +271,8 @@ test('with durability "os", a member that lost acknowledged entries with its pow
 });
 
 test('a start on a full disk is let in', async () => {
-  const lab = await started();
-  await persistentPut(lab, 'order', 'paid');
+  const lab = await startCluster();
+  await putWithRetry(lab, 'order', 'paid');
   await stopAll(lab);
   for (const disk of lab.disks.values()) disk.capacityBytes = disk.usedBytes();
   await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));

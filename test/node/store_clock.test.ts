@@ -5,7 +5,7 @@ import { SLEW, StoreClock } from '../../src/node/replication/store_clock.ts';
 import { test } from '../suite.ts';
 
 /** A fake host whose clocks the test advances. */
-class Machine {
+class FakeHost {
   wall = 1_000_000;
   monotonic: number;
   applied = 0;
@@ -18,60 +18,60 @@ class Machine {
       () => this.applied,
     );
   }
-  pass(ms: number): void {
+  advance(ms: number): void {
     this.wall += ms;
     this.monotonic += ms;
   }
 }
 
 /** Advances time by `ms` and adjusts the clock every 200 ms, like a leader's periodic task. */
-function lead(machine: Machine, ms: number, tell?: (timeMs: number) => void): void {
+function runAsLeader(machine: FakeHost, ms: number, tell?: (timeMs: number) => void): void {
   for (let at = 0; at < ms; at += 200) {
-    machine.pass(200);
+    machine.advance(200);
     machine.clock.adjust();
     tell?.(machine.clock.nowMs());
   }
 }
 
 test('a first leader begins with its wall clock, or with the store where that is ahead', () => {
-  const first = new Machine(5);
+  const first = new FakeHost(5);
   assert.is(first.clock.estimateMs(), 1_000_000);
   assert.not(first.clock.known, 'who only looks decides nothing');
   assert.is(first.clock.nowMs(), 1_000_000);
   assert.ok(first.clock.known);
-  const behind = new Machine(5);
+  const behind = new FakeHost(5);
   behind.applied = 3_000_000;
   assert.is(behind.clock.nowMs(), 3_000_000);
-  behind.pass(10);
+  behind.advance(10);
   assert.is(behind.clock.nowMs(), 3_000_010, 'time goes on from there');
 });
 
 test('a jump of the wall clock under a leader is followed at one part in a hundred', () => {
   for (const jump of [3_600_000, -3_600_000]) {
-    const leader = new Machine(77);
+    const leader = new FakeHost(77);
     leader.clock.nowMs();
     leader.wall += jump;
-    lead(leader, 10_000);
+    runAsLeader(leader, 10_000);
     const passed = leader.clock.nowMs() - 1_000_000;
     assert.ok(Math.abs(passed - 10_000 * (1 + Math.sign(jump) * SLEW)) < 10, `${passed}`);
   }
 });
 
 test('a small error is made up for', () => {
-  const leader = new Machine(77);
+  const leader = new FakeHost(77);
   leader.clock.nowMs();
   leader.wall += 40;
-  lead(leader, 20_000);
+  runAsLeader(leader, 20_000);
   assert.ok(Math.abs(leader.clock.nowMs() - leader.wall) <= 1);
 });
 
 test('the next leader is never ahead of one that leans back to its wall clock', () => {
-  const leader = new Machine(3);
-  const next = new Machine(9_999);
+  const leader = new FakeHost(3);
+  const next = new FakeHost(9_999);
   leader.clock.nowMs();
   leader.wall -= 60_000;
-  lead(leader, 12_000, (timeMs) => {
-    next.pass(200);
+  runAsLeader(leader, 12_000, (timeMs) => {
+    next.advance(200);
     next.clock.onLeaderTime(timeMs, 1);
     const aheadMs = next.clock.nowMs() - leader.clock.nowMs();
     assert.ok(aheadMs <= 0, `${aheadMs} ms ahead: a lease would end so much early`);
@@ -79,12 +79,12 @@ test('the next leader is never ahead of one that leans back to its wall clock', 
 });
 
 test('a leader that is behind the one before it is followed at once: it gives times to live out by its own time', () => {
-  const node = new Machine(3);
+  const node = new FakeHost(3);
   node.clock.onLeaderTime(500_000, 1);
-  node.pass(200);
+  node.advance(200);
   node.clock.onLeaderTime(500_200 - 160, 2);
   assert.is(node.clock.nowMs(), 500_040);
-  node.pass(200);
+  node.advance(200);
   node.clock.onLeaderTime(500_200, 2);
   assert.is(
     node.clock.nowMs(),
@@ -95,28 +95,28 @@ test('a leader that is behind the one before it is followed at once: it gives ti
 
 test('a leader that was stopped while it leant towards its wall clock is not carried past it', () => {
   for (const error of [5, -5]) {
-    const leader = new Machine(3);
+    const leader = new FakeHost(3);
     leader.clock.nowMs();
     leader.wall += error;
-    lead(leader, 200);
-    leader.pass(60_000);
+    runAsLeader(leader, 200);
+    leader.advance(60_000);
     assert.ok(Math.abs(leader.clock.nowMs() - leader.wall) <= 1, `${leader.clock.nowMs() - leader.wall}`);
   }
 });
 
 test('the next leader goes on where the last one was, although its own clock is a day ahead and messages took a while', () => {
-  const leader = new Machine(3);
-  const next = new Machine(9_999);
+  const leader = new FakeHost(3);
+  const next = new FakeHost(9_999);
   next.wall += 86_400_000;
   leader.clock.nowMs();
   let told = 0;
-  lead(leader, 10_000, (timeMs) => {
+  runAsLeader(leader, 10_000, (timeMs) => {
     // Every third time update is delayed.
-    next.pass(200);
+    next.advance(200);
     if (told++ % 3 === 0) next.clock.onLeaderTime(timeMs - 150, 1);
     else next.clock.onLeaderTime(timeMs - 2, 1);
   });
-  next.pass(700);
+  next.advance(700);
   const expected = leader.clock.nowMs() + 700;
   assert.ok(
     next.clock.nowMs() <= expected && next.clock.nowMs() >= expected - 3,
@@ -125,11 +125,11 @@ test('the next leader goes on where the last one was, although its own clock is 
 });
 
 test('a follower whose clock runs fast does not run away from its leader', () => {
-  const leader = new Machine(3);
-  const fast = new Machine(3);
+  const leader = new FakeHost(3);
+  const fast = new FakeHost(3);
   leader.clock.nowMs();
-  lead(leader, 600_000, (timeMs) => {
-    fast.pass(200 * 1.01);
+  runAsLeader(leader, 600_000, (timeMs) => {
+    fast.advance(200 * 1.01);
     fast.clock.onLeaderTime(timeMs, 1);
   });
   const ahead = fast.clock.nowMs() - leader.clock.nowMs();
@@ -137,7 +137,7 @@ test('a follower whose clock runs fast does not run away from its leader', () =>
 });
 
 test('who knows nothing takes a hint, who knows does not', () => {
-  const fresh = new Machine(1);
+  const fresh = new FakeHost(1);
   fresh.wall += 86_400_000;
   fresh.clock.hint(1_000_500);
   assert.is(fresh.clock.nowMs(), 1_000_500);
@@ -146,19 +146,19 @@ test('who knows nothing takes a hint, who knows does not', () => {
 });
 
 test('entries of a leader that was never heard count', () => {
-  const follower = new Machine(1);
+  const follower = new FakeHost(1);
   follower.clock.onLeaderTime(1_000_000, 1);
   follower.applied = 1_000_800;
   assert.is(follower.clock.nowMs(), 1_000_800);
-  follower.pass(5);
+  follower.advance(5);
   assert.is(follower.clock.nowMs(), 1_000_805);
 });
 
 test('the time of a leader never goes back', () => {
-  const leader = new Machine(50);
+  const leader = new FakeHost(50);
   let before = leader.clock.nowMs();
   for (let i = 0; i < 5_000; i++) {
-    leader.pass(i % 7);
+    leader.advance(i % 7);
     if (i % 3 === 0) leader.wall += ((i * 7_919) % 20_000) - 10_000;
     if (i % 11 === 0) leader.clock.adjust();
     const nowMs = leader.clock.nowMs();

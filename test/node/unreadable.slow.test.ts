@@ -27,7 +27,7 @@ const keyOf = (i: number): string => `key-${String(i).padStart(4, '0')}`;
 const contentOf = (i: number): string => `<value of ${keyOf(i)}>`.padEnd(4 * KIB, '.');
 
 /** Starts a cluster with all keys flushed to tables. */
-async function filled(count: number, config = CONFIG): Promise<ClusterLab> {
+async function startWithData(count: number, config = CONFIG): Promise<ClusterLab> {
   const lab = await ClusterLab.start(count, config);
   const { store } = await lab.leader();
   for (let i = 0; i < KEYS; i++) await store.put(keyOf(i), contentOf(i));
@@ -76,9 +76,9 @@ function assertUnreadable(failure: KvError | undefined, what: string): void {
 }
 
 /** Injects I/O errors into table reads, starting at the nth read, while `during` runs. */
-class Refusal {
+class ReadFaultInjector {
   reads = 0;
-  #from = Number.POSITIVE_INFINITY;
+  #firstFailingRead = Number.POSITIVE_INFINITY;
   readonly #disk: MemoryDisk;
 
   /** @param slow delays each read until the tables count as cold, so that reads use the thread pool */
@@ -88,24 +88,25 @@ class Refusal {
       read: (path) => {
         if (!path.endsWith('.kvt')) return;
         if (slow) for (const start = performance.now(); performance.now() - start < 0.2; );
-        if (++this.reads >= this.#from) throw new DiskError('IO', path, `${path}: EIO: i/o error, read`);
+        if (++this.reads >= this.#firstFailingRead)
+          throw new DiskError('IO', path, `${path}: EIO: i/o error, read`);
       },
     };
   }
 
   /** Runs a call and returns how many table reads it made. */
-  async needed(call: () => Promise<unknown>): Promise<number> {
+  async countReads(call: () => Promise<unknown>): Promise<number> {
     const before = this.reads;
     await call();
     return this.reads - before;
   }
 
   async during<T>(nth: number, call: () => Promise<T>): Promise<T> {
-    this.#from = this.reads + nth;
+    this.#firstFailingRead = this.reads + nth;
     try {
       return await call();
     } finally {
-      this.#from = Number.POSITIVE_INFINITY;
+      this.#firstFailingRead = Number.POSITIVE_INFINITY;
     }
   }
 
@@ -114,7 +115,7 @@ class Refusal {
   }
 }
 
-async function all(store: LabNode['store'], reverse: boolean): Promise<string[]> {
+async function scanKeys(store: LabNode['store'], reverse: boolean): Promise<string[]> {
   const keys: string[] = [];
   for await (const { key } of store.scan({ prefix: 'key-', reverse })) keys.push(text(key)!);
   return keys;
@@ -124,8 +125,8 @@ for (const slow of [false, true]) {
   const how = slow ? 'cold' : 'warm';
 
   test(`reads that the disk refuses fail with a typed error, and the node goes on (${how})`, async () => {
-    const lab = await filled(1);
-    const refusal = new Refusal(lab.disks.get(1)!, slow);
+    const lab = await startWithData(1);
+    const refusal = new ReadFaultInjector(lab.disks.get(1)!, slow);
     try {
       const { store, ended } = lab.node(1);
       const first = await store.getEntry(keyOf(5));
@@ -134,20 +135,20 @@ for (const slow of [false, true]) {
         get: () => store.get(keyOf(5)),
         getEntry: () => store.getEntry(keyOf(6)),
         'get at a revision': () => store.get(keyOf(5), { revision }),
-        scan: () => all(store, false),
-        'scan in reverse': () => all(store, true),
+        scan: () => scanKeys(store, false),
+        'scan in reverse': () => scanKeys(store, true),
         'transaction that only reads': () => store.txn({ then: [{ type: 'get', key: keyOf(7) }] }),
       };
       for (const [name, call] of Object.entries(calls)) {
-        const needed = await refusal.needed(call);
-        assert.ok(needed > 0, `${name} reads the disk`);
-        for (let nth = 1; nth <= (name.startsWith('transaction') ? 1 : Math.min(needed, 8)); nth++) {
+        const countReads = await refusal.countReads(call);
+        assert.ok(countReads > 0, `${name} reads the disk`);
+        for (let nth = 1; nth <= (name.startsWith('transaction') ? 1 : Math.min(countReads, 8)); nth++) {
           const failure = await refusal.during(nth, () => failureIfAny(call));
-          assertUnreadable(failure, `${name}, read ${nth} of ${needed}`);
+          assertUnreadable(failure, `${name}, read ${nth} of ${countReads}`);
           await call();
         }
       }
-      assert.is((await all(store, false)).length, KEYS);
+      assert.is((await scanKeys(store, false)).length, KEYS);
       assert.is(ended.is, false);
     } finally {
       refusal.end();
@@ -156,8 +157,8 @@ for (const slow of [false, true]) {
   });
 
   test(`a node alone refuses writes whose reads the disk refuses, and logs nothing of them (${how})`, async () => {
-    const lab = await filled(1);
-    const refusal = new Refusal(lab.disks.get(1)!, slow);
+    const lab = await startWithData(1);
+    const refusal = new ReadFaultInjector(lab.disks.get(1)!, slow);
     try {
       const { store, node, ended } = lab.node(1);
       const writes: Record<string, () => Promise<unknown>> = {
@@ -198,8 +199,8 @@ for (const slow of [false, true]) {
   });
 
   test(`a watch from history that the disk refuses ends with a typed error, the others go on (${how})`, async () => {
-    const lab = await filled(1);
-    const refusal = new Refusal(lab.disks.get(1)!, slow);
+    const lab = await startWithData(1);
+    const refusal = new ReadFaultInjector(lab.disks.get(1)!, slow);
     try {
       const { store, ended } = lab.node(1);
       const old = store.watch({ key: keyOf(5), fromRevision: 1 })[Symbol.asyncIterator]();
@@ -223,7 +224,7 @@ for (const slow of [false, true]) {
 
 for (const met of ['a read', 'an entry that is applied', 'a watch from history'] as const) {
   test(`a follower with a table that cannot be read is mended from the others, met by ${met}`, async () => {
-    const lab = await filled(3);
+    const lab = await startWithData(3);
     try {
       const leader = await lab.leader();
       const { id, store, ended, node } = lab.follower(leader);
@@ -252,7 +253,7 @@ for (const met of ['a read', 'an entry that is applied', 'a watch from history']
         'the node to go on',
         WAIT_MS,
       );
-      assert.is((await all(store, false)).length, KEYS);
+      assert.is((await scanKeys(store, false)).length, KEYS);
       assert.is(ended.is, false);
     } finally {
       await lab.stop();
@@ -266,7 +267,7 @@ function positions(node: LabNode['node']): { revision: number; commitIndex: numb
 }
 
 test('writes of a lone node keep their order, though one of them waits for what it reads', async () => {
-  const lab = await filled(1, { ...CONFIG, storage: { ...CONFIG.storage, durability: 'os' } });
+  const lab = await startWithData(1, { ...CONFIG, storage: { ...CONFIG.storage, durability: 'os' } });
   try {
     const { store } = await lab.leader();
     // Slow reads make the store switch from synchronous to asynchronous reads.

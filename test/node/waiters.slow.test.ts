@@ -116,7 +116,7 @@ test('a node whose answer to joining was lost joins when it asks again, until it
       outcome(leader.node.service.memberAdd(request));
     assert.is(await refused({ ...addresses, clientAddress: 'client:9' }), 'MEMBER_EXISTS');
     assert.is(await refused({ peerAddress: 'memory:1', clientAddress: 'client:1' }), 'MEMBER_EXISTS');
-    await lab.rejoin(2, again);
+    await lab.startAddedNode(2, again);
     await until(
       async () =>
         ((await leader.node.service.members()).members.find(({ id }) => id === 2)?.matchIndex ?? 0) > 0,

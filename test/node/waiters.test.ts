@@ -5,15 +5,15 @@ import { Waiters } from '../../src/node/waiters.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
-const late = (): KvError => new KvError('TIMEOUT', 'late');
+const timeoutError = (): KvError => new KvError('TIMEOUT', 'late');
 
 test('whoever begins to wait after the node has ended is told so at once, as those before are', async () => {
   const waiters = new Waiters();
-  const before = codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, late));
+  const before = codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, timeoutError));
   waiters.close();
   assert.is(await before, 'UNAVAILABLE');
-  assert.is(await codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, late)), 'UNAVAILABLE');
-  assert.is(await codeOf(waiters.until(() => true, Number.POSITIVE_INFINITY, late)), 'fine');
+  assert.is(await codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, timeoutError)), 'UNAVAILABLE');
+  assert.is(await codeOf(waiters.until(() => true, Number.POSITIVE_INFINITY, timeoutError)), 'fine');
 });
 
 test.run();

@@ -17,7 +17,7 @@ class Lab {
   readonly watches: Watches;
   /** Callbacks that release the blocked history reads. */
   readonly reads: (() => void)[] = [];
-  whole: Promise<void> | undefined;
+  pendingInstall: Promise<void> | undefined;
   failure: unknown;
 
   constructor() {
@@ -32,7 +32,7 @@ class Lab {
         soon: (run) => queueMicrotask(run),
         afterIo: (run) => void setImmediate(run),
       },
-      pendingInstall: () => this.whole,
+      pendingInstall: () => this.pendingInstall,
       isSingleNode: () => true,
       onFailure: (error) => {
         this.failure = error;
@@ -53,7 +53,7 @@ class Lab {
     });
   }
 
-  async readBegun(): Promise<() => void> {
+  async waitForRead(): Promise<() => void> {
     for (let turn = 0; turn < 1_000; turn++) {
       const read = this.reads.shift();
       if (read !== undefined) return read;
@@ -75,7 +75,7 @@ test('history that is read while the content is replaced is read again: nothing 
   const { revision } = lab.store.machine;
   const wanted = [revision - 2, revision - 1, revision];
   lab.watch(wanted[0]!);
-  const read = await lab.readBegun();
+  const read = await lab.waitForRead();
   // Simulate a tree restore in progress: a read now finds no data.
   const { chains } = lab.store.engine;
   const content = chains.splice(0);
@@ -83,7 +83,7 @@ test('history that is read while the content is replaced is read again: nothing 
   read();
   await turns(50);
   chains.push(...content);
-  (await lab.readBegun())();
+  (await lab.waitForRead())();
   await turns(50);
   assert.is(lab.failure, undefined);
   assert.equal(lab.seen, wanted);
@@ -95,9 +95,9 @@ test('no history is read, and none that was read is believed, while the store is
   const { revision } = lab.store.machine;
   let mended: () => void = () => undefined;
   const notWhole = (): void => {
-    lab.whole = new Promise((resolve) => {
+    lab.pendingInstall = new Promise((resolve) => {
       mended = () => {
-        lab.whole = undefined;
+        lab.pendingInstall = undefined;
         resolve();
       };
     });
@@ -107,7 +107,7 @@ test('no history is read, and none that was read is believed, while the store is
   await turns(50);
   assert.is(lab.reads.length, 0);
   mended();
-  const read = await lab.readBegun();
+  const read = await lab.waitForRead();
   notWhole();
   const content = lab.store.engine.chains.splice(0);
   read();
@@ -116,7 +116,7 @@ test('no history is read, and none that was read is believed, while the store is
   lab.watches.beforeRestore();
   lab.store.engine.chains.push(...content);
   mended();
-  (await lab.readBegun())();
+  (await lab.waitForRead())();
   await turns(50);
   assert.equal(lab.seen, [revision - 1, revision]);
   lab.watches.close();

@@ -14,7 +14,7 @@ import { test } from '../suite.ts';
 
 const root = join(dirname(fileURLToPath(import.meta.url)), '..', '..', '..');
 const project = join(temporaryDirectory(), 'project');
-const LIMIT_MS = 180_000;
+const TIMEOUT_MS = 180_000;
 
 /** Keep the variables that npm sets for our scripts out of the test project's environment. */
 const env = Object.fromEntries(
@@ -25,7 +25,7 @@ const env = Object.fromEntries(
 
 async function run(command: string, args: readonly string[], cwd = project): Promise<string> {
   try {
-    const { stdout } = await promisify(execFile)(command, args, { cwd, env, timeout: LIMIT_MS });
+    const { stdout } = await promisify(execFile)(command, args, { cwd, env, timeout: TIMEOUT_MS });
     return stdout;
   } catch (error) {
     const { stdout = '', stderr = '' } = error as { stdout?: string; stderr?: string };
@@ -41,7 +41,7 @@ function file(name: string, content: string): void {
 }
 
 /** Script that writes 4 MB (four memtables), reopens the store, counts the keys and reads one back. */
-const WORK = `
+const WORKLOAD_TS = `
   const path = mkdtempSync(join(tmpdir(), 'kvorum-project-'));
   const options = { path, config: { storage: { memtableSizeBytes: 1 << 20, durability: 'os' } } } as const;
   const store = await open(options);
@@ -52,12 +52,12 @@ const WORK = `
   const value = await again.get('key/0');
   await again.close();
   rmSync(path, { recursive: true });`;
-const PLAIN_WORK = WORK.replace(' as const', '');
+const WORKLOAD_JS = WORKLOAD_TS.replace(' as const', '');
 const BUILT_INS = ['mkdtempSync, rmSync:node:fs', 'tmpdir:node:os', 'join:node:path'];
 const IMPORTS = `import { open } from 'kvorum';\n${BUILT_INS.map((one) => one.replace(/^(.*?):(.*)$/, "import { $1 } from '$2';")).join('\n')}`;
 const REQUIRES = IMPORTS.replace(/import (.*) from ('.*');/g, 'const $1 = require($2);');
-const SAY = `console.log(count, value?.length);`;
-const SAID = '4000 1000\n';
+const PRINT_RESULT = `console.log(count, value?.length);`;
+const EXPECTED_OUTPUT = '4000 1000\n';
 
 test.before(async () => {
   const directory = dirname(project);
@@ -79,10 +79,10 @@ test('what is packed holds no build for tests, and no map, as the sources are no
 });
 
 test('an ES module, and one that was required', async () => {
-  file('module.mjs', `${IMPORTS}${PLAIN_WORK}\n${SAY}`);
-  file('script.cjs', `${REQUIRES}\n(async () => {${PLAIN_WORK}\n${SAY} })();`);
-  assert.is(await run(process.execPath, ['module.mjs']), SAID);
-  assert.is(await run(process.execPath, ['script.cjs']), SAID);
+  file('module.mjs', `${IMPORTS}${WORKLOAD_JS}\n${PRINT_RESULT}`);
+  file('script.cjs', `${REQUIRES}\n(async () => {${WORKLOAD_JS}\n${PRINT_RESULT} })();`);
+  assert.is(await run(process.execPath, ['module.mjs']), EXPECTED_OUTPUT);
+  assert.is(await run(process.execPath, ['script.cjs']), EXPECTED_OUTPUT);
 });
 
 test('TypeScript with each way to resolve modules', async () => {
@@ -94,7 +94,7 @@ test('TypeScript with each way to resolve modules', async () => {
   const entries = `import { connect } from 'kvorum/client';\nimport { attachReader } from 'kvorum/readers';`;
   file(
     'typed.ts',
-    `${entries}\n${IMPORTS}\nexport async function main(): Promise<void> {${WORK}\n${SAY} }
+    `${entries}\n${IMPORTS}\nexport async function main(): Promise<void> {${WORKLOAD_TS}\n${PRINT_RESULT} }
     export const others = [connect, attachReader];\nif (process.argv[2] === 'run') void main();`,
   );
   for (const [moduleResolution, module] of kinds) {
@@ -112,20 +112,20 @@ test('TypeScript with each way to resolve modules', async () => {
   }
   // The project's package.json has no "type", so both outputs are CommonJS.
   for (const module of ['commonjs', 'node16'])
-    assert.is(await run(process.execPath, [`out/${module}/typed.js`, 'run']), SAID, module);
+    assert.is(await run(process.execPath, [`out/${module}/typed.js`, 'run']), EXPECTED_OUTPUT, module);
 });
 
 test('bundled by esbuild and by webpack, far from node_modules', async () => {
   const getMany = `const many = await again.getMany(Array.from({ length: 500 }, (_, i) => 'key/' + i));
   if (many.includes(undefined)) throw new Error('not all of them');`;
-  const withReaders = PLAIN_WORK.replace(
+  const withReaders = WORKLOAD_JS.replace(
     'await open(options);\n  const count',
     `await open({ ...options, readers: 1 });
   await again.readers[0].run('data:text/javascript,export default () => 1');
   ${getMany}\n  const count`,
   );
-  file('bundled.mjs', `${IMPORTS}${withReaders}\n${SAY}`);
-  file('bundled.cjs', `${REQUIRES}\n(async () => {${withReaders}\n${SAY} })();`);
+  file('bundled.mjs', `${IMPORTS}${withReaders}\n${PRINT_RESULT}`);
+  file('bundled.cjs', `${REQUIRES}\n(async () => {${withReaders}\n${PRINT_RESULT} })();`);
   const flags = ['--bundle', '--platform=node', '--log-level=error'];
   await tool('esbuild', 'bundled.mjs', ...flags, '--format=esm', '--outfile=bundles/esbuild.mjs');
   await tool('esbuild', 'bundled.cjs', ...flags, '--minify', '--format=cjs', '--outfile=bundles/esbuild.cjs');
@@ -143,7 +143,7 @@ test('bundled by esbuild and by webpack, far from node_modules', async () => {
   renameSync(installed, `${installed}-away`);
   try {
     for (const name of ['esbuild.mjs', 'esbuild.cjs', 'webpack.cjs'])
-      assert.is(await run(process.execPath, [name], elsewhere), SAID, name);
+      assert.is(await run(process.execPath, [name], elsewhere), EXPECTED_OUTPUT, name);
   } finally {
     renameSync(`${installed}-away`, installed);
   }
@@ -152,7 +152,7 @@ test('bundled by esbuild and by webpack, far from node_modules', async () => {
 test('under Jest as it comes', async () => {
   file(
     'store.test.js',
-    `${REQUIRES}\ntest('it keeps what it is given', async () => {${PLAIN_WORK}
+    `${REQUIRES}\ntest('it keeps what it is given', async () => {${WORKLOAD_JS}
       expect([count, value.length]).toEqual([4000, 1000]); });`,
   );
   await tool('jest', '--testPathIgnorePatterns', 'out', '--', 'store.test.js');

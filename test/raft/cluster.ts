@@ -34,7 +34,7 @@ export interface ClusterOptions {
   readonly eagerLog?: boolean;
 }
 
-interface Machine {
+interface MachineState {
   index: number;
   hash: number;
   configuration: Configuration;
@@ -72,15 +72,15 @@ export class ClusterNode {
   /** All entries emitted in Readys, including those not yet durable. */
   visible = new MemoryLog();
   unsynced: Ready[] = [];
-  machine: Machine;
+  machine: MachineState;
   raft: Raft;
   up = true;
   snapshotWanted = 0;
   /** Maps each read context to its read index. 0 means that the read must be retried. */
   readonly reads = new Map<number, number>();
-  readonly #asked = new Map<number, number>();
-  #partial: { index: number; bytes: Uint8Array } = { index: 0, bytes: new Uint8Array(0) };
-  #handedHardState: HardState = this.disk.hardState;
+  readonly #commitAtReadStart = new Map<number, number>();
+  #partialSnapshot: { index: number; bytes: Uint8Array } = { index: 0, bytes: new Uint8Array(0) };
+  #emittedHardState: HardState = this.disk.hardState;
   readyCount = 0;
 
   constructor(cluster: Cluster, id: NodeId, initial: Configuration) {
@@ -91,7 +91,7 @@ export class ClusterNode {
     this.raft = this.#newCore();
   }
 
-  #machineOnDisk(): Machine {
+  #machineOnDisk(): MachineState {
     if (this.disk.snapshot === undefined) return { index: 0, hash: 0, configuration: this.initial };
     const { meta, bytes } = this.disk.snapshot;
     const state: unknown = JSON.parse(Buffer.from(bytes).toString());
@@ -135,8 +135,8 @@ export class ClusterNode {
     this.up = true;
     this.visible = this.disk.log.clone();
     this.machine = this.#machineOnDisk();
-    this.#partial = { index: 0, bytes: new Uint8Array(0) };
-    this.#handedHardState = this.disk.hardState;
+    this.#partialSnapshot = { index: 0, bytes: new Uint8Array(0) };
+    this.#emittedHardState = this.disk.hardState;
     this.snapshotWanted = 0;
     this.raft = this.#newCore();
     this.pump();
@@ -162,7 +162,7 @@ export class ClusterNode {
 
   read(context: number): boolean {
     if (!this.raft.readIndex(context)) return false;
-    this.#asked.set(context, this.cluster.invariants.maxCommit);
+    this.#commitAtReadStart.set(context, this.cluster.invariants.maxCommit);
     this.pump();
     return true;
   }
@@ -171,33 +171,33 @@ export class ClusterNode {
   pump(): void {
     for (let i = 0; this.up && this.raft.hasReady(); i++) {
       assert.ok(i < 10_000, 'Readys do not end');
-      this.#take(this.raft.ready());
+      this.#processReady(this.raft.ready());
       if (this.cluster.options.autoSync !== false) this.sync();
     }
   }
 
-  #take(ready: Ready): void {
+  #processReady(ready: Ready): void {
     this.readyCount++;
     const { invariants } = this.cluster;
     invariants.ready(this.id, ready, this.visible.lastIndex(), this.machine.index, this.disk.log.lastIndex());
     if (ready.hardState !== undefined) {
-      invariants.hardState(this.id, this.#handedHardState, ready.hardState);
-      const { term, vote } = this.#handedHardState;
+      invariants.hardState(this.id, this.#emittedHardState, ready.hardState);
+      const { term, vote } = this.#emittedHardState;
       const changed = ready.hardState.term !== term || ready.hardState.vote !== vote;
       assert.is(ready.mustSync, changed || ready.entries.length > 0, 'mustSync');
-      this.#handedHardState = ready.hardState;
+      this.#emittedHardState = ready.hardState;
     }
     this.visible.append(ready.entries);
     this.unsynced.push(ready);
     for (const message of ready.messages) this.cluster.send(message);
-    this.#observe();
+    this.#checkLeader();
     for (const entry of ready.committed) this.#apply(entry);
     if (ready.committed.length > 0) this.raft.applied(this.machine.index);
-    for (const { context, index } of ready.readStates) this.#answered(context, index);
+    for (const { context, index } of ready.readStates) this.#onReadState(context, index);
     this.snapshotWanted = Math.max(this.snapshotWanted, ready.snapshotWanted);
   }
 
-  #observe(): void {
+  #checkLeader(): void {
     const { raft, cluster } = this;
     if (raft.role === 'leader') {
       cluster.invariants.leaderElected(raft.term, this.id, this.visible);
@@ -211,16 +211,16 @@ export class ClusterNode {
     }
   }
 
-  #answered(context: number, index: number): void {
-    const asked = this.#asked.get(context);
+  #onReadState(context: number, index: number): void {
+    const asked = this.#commitAtReadStart.get(context);
     assert.is.not(asked, undefined, `an answer to read ${context} that nobody waits for`);
-    this.#asked.delete(context);
+    this.#commitAtReadStart.delete(context);
     this.reads.set(context, index);
     if (index > 0) this.cluster.invariants.readAnswered(this.id, index, asked!);
   }
 
   #apply(entry: Entry): void {
-    this.cluster.invariants.entryDecided(this.id, entry);
+    this.cluster.invariants.entryCommitted(this.id, entry);
     this.machine.index = entry.index;
     if (entry.kind === ENTRY_COMMAND) {
       for (const byte of entry.data) this.machine.hash = (Math.imul(this.machine.hash, 31) + byte) | 0;
@@ -238,7 +238,7 @@ export class ClusterNode {
       for (const message of ready.messagesAfterAppend) this.cluster.send(message);
       const last = ready.entries.at(-1);
       if (last !== undefined) this.raft.appended(ready.appendTerm, last.index);
-      for (const chunk of ready.snapshotChunks) this.#store(chunk);
+      for (const chunk of ready.snapshotChunks) this.#storeChunk(chunk);
       this.pump();
     }
   }
@@ -255,13 +255,13 @@ export class ClusterNode {
     }
   }
 
-  #store({ snapshot, offset, data, last }: SnapshotChunk): void {
-    if (this.#partial.index !== snapshot.index)
-      this.#partial = { index: snapshot.index, bytes: new Uint8Array(0) };
-    if (offset === this.#partial.bytes.length) {
-      this.#partial.bytes = Buffer.concat([this.#partial.bytes, data]);
+  #storeChunk({ snapshot, offset, data, last }: SnapshotChunk): void {
+    if (this.#partialSnapshot.index !== snapshot.index)
+      this.#partialSnapshot = { index: snapshot.index, bytes: new Uint8Array(0) };
+    if (offset === this.#partialSnapshot.bytes.length) {
+      this.#partialSnapshot.bytes = Buffer.concat([this.#partialSnapshot.bytes, data]);
     }
-    const { bytes } = this.#partial;
+    const { bytes } = this.#partialSnapshot;
     if (!last || bytes.length < snapshot.sizeBytes) {
       this.raft.snapshotChunkStored(snapshot.index, bytes.length);
       return;

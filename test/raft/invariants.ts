@@ -9,17 +9,17 @@ import { isVoter } from '../../src/raft/configuration.ts';
 import type { Configuration, Entry, HardState, NodeId, Ready } from '../../src/raft/types.ts';
 import type { MemoryLog } from './memory_log.ts';
 
-interface Seen {
+interface SeenEntry {
   readonly data: string;
   readonly prevTerm: number;
 }
 
 export class Invariants {
   readonly #leaders = new Map<number, NodeId>();
-  readonly #entries = new Map<string, Seen>();
+  readonly #entries = new Map<string, SeenEntry>();
   /** Fingerprints of committed entries, by index. */
-  readonly decided = new Map<number, string>();
-  maxDecided = 0;
+  readonly committedEntries = new Map<number, string>();
+  maxCommittedEntryIndex = 0;
   /** The largest commit index that any node has known. */
   maxCommit = 0;
 
@@ -29,10 +29,14 @@ export class Invariants {
     if (other === id) return;
     assert.is(other, undefined, `election safety: ${other} and ${id} lead in term ${term}`);
     this.#leaders.set(term, id);
-    for (let index = log.firstIndex(); index <= this.maxDecided; index++) {
+    for (let index = log.firstIndex(); index <= this.maxCommittedEntryIndex; index++) {
       const entry = log.at(index);
       assert.ok(entry, `leader completeness: ${id} leads in term ${term} without entry ${index}`);
-      assert.is(fingerprint(entry), this.decided.get(index), `leader completeness: entry ${index} of ${id}`);
+      assert.is(
+        fingerprint(entry),
+        this.committedEntries.get(index),
+        `leader completeness: entry ${index} of ${id}`,
+      );
     }
   }
 
@@ -46,11 +50,11 @@ export class Invariants {
   }
 
   /** Checks state machine safety: all nodes apply the same entry at each index. */
-  entryDecided(id: NodeId, entry: Entry): void {
-    const known = this.decided.get(entry.index);
+  entryCommitted(id: NodeId, entry: Entry): void {
+    const known = this.committedEntries.get(entry.index);
     if (known === undefined) {
-      this.decided.set(entry.index, fingerprint(entry));
-      this.maxDecided = Math.max(this.maxDecided, entry.index);
+      this.committedEntries.set(entry.index, fingerprint(entry));
+      this.maxCommittedEntryIndex = Math.max(this.maxCommittedEntryIndex, entry.index);
     } else assert.is(fingerprint(entry), known, `state-machine safety: entry ${entry.index} at ${id}`);
   }
 
@@ -117,7 +121,7 @@ export class Invariants {
   }
 
   /** Checks that the leader is a current or outgoing voter, unless it is still completing its own removal. */
-  leaderMayLead(id: NodeId, configuration: Configuration, changePending: boolean): void {
+  checkLeaderIsVoter(id: NodeId, configuration: Configuration, changePending: boolean): void {
     assert.ok(changePending || isVoter(configuration, id), `${id} leads and is no voter`);
   }
 }

@@ -11,7 +11,7 @@ import { ofType, SingleCore } from './single_core.ts';
 /**
  * Withholds the leader's messages as if they were queued behind a large one. Other messages arrive normally.
  */
-const behindTheLargeOne = ({ from }: Message): boolean => from !== 1;
+const isNotFromLeader = ({ from }: Message): boolean => from !== 1;
 
 test('a leader stays while parts of its large message arrive, and nobody campaigns', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
@@ -24,7 +24,7 @@ test('a leader stays while parts of its large message arrive, and nobody campaig
       cluster.node(id).raft.receivingFrom(1);
       cluster.node(id).pump();
     }
-    cluster.run(1, behindTheLargeOne);
+    cluster.run(1, isNotFromLeader);
   }
   assert.is(leader.raft.role, 'leader');
   assert.not(types.has('preVoteRequest'));

@@ -11,14 +11,14 @@ import { SingleCore } from './single_core.ts';
 
 const data = new Uint8Array([1, 2, 3]);
 
-function lone(): SingleCore {
+function singleNodeLeader(): SingleCore {
   const node = new SingleCore({ configuration: configurationOf([1]) }).lead([]);
   node.drain();
   return node;
 }
 
 test('an entry goes by the core and is then what the log ends with, decided and delivered', () => {
-  const node = lone();
+  const node = singleNodeLeader();
   const { raft } = node;
   for (let i = 2; i < 10; i++) {
     const entry = raft.appendSingleNode(data);
@@ -74,13 +74,13 @@ test('it is closed beside any other member, and what was not asked for is refuse
   three.acknowledge(2, 1);
   assert.is(three.raft.appendSingleNode(data), undefined);
 
-  const node = lone();
+  const node = singleNodeLeader();
   const member = { peerAddress: 'p', clientAddress: 'c' };
   assert.is(node.raft.proposeConfiguration({ type: 'addLearner', member }).ok, true);
   node.drain();
   assert.is(node.raft.appendSingleNode(data), undefined, 'a learner wants the entries too');
 
-  const other = lone();
+  const other = singleNodeLeader();
   const entry = other.raft.appendSingleNode(data)!;
   assert.throws(() => other.raft.commitSingleNode({ ...entry, index: entry.index + 1 }));
   assert.throws(() => other.raft.commitSingleNode({ ...entry, term: entry.term + 1 }));

@@ -8,7 +8,10 @@ import { Cluster, type ClusterNode, configurationOf } from './cluster.ts';
 
 const EARLY_TICKS = 8;
 
-function started(size: number, seed = 1): { cluster: Cluster; leader: ClusterNode; others: ClusterNode[] } {
+function startCluster(
+  size: number,
+  seed = 1,
+): { cluster: Cluster; leader: ClusterNode; others: ClusterNode[] } {
   const ids = Array.from({ length: size }, (_, i) => i + 1);
   const cluster = new Cluster(configurationOf(ids), { seed });
   const leader = cluster.elect(1);
@@ -19,7 +22,7 @@ function started(size: number, seed = 1): { cluster: Cluster; leader: ClusterNod
 test('followers that can no longer connect to the leader elect another within the election timeout', () => {
   for (const size of [3, 5]) {
     for (let seed = 1; seed <= 100; seed++) {
-      const { cluster, leader, others } = started(size, seed);
+      const { cluster, leader, others } = startCluster(size, seed);
       leader.crash();
       for (const { raft } of others) raft.reconnectFailed(1);
       cluster.runUntil(
@@ -33,7 +36,7 @@ test('followers that can no longer connect to the leader elect another within th
 
 test('followers that notice one after another, with different logs, need no election timeout either', () => {
   for (let seed = 1; seed <= 200; seed++) {
-    const { cluster, leader, others } = started(3, seed);
+    const { cluster, leader, others } = startCluster(3, seed);
     const ahead = 2 + (seed % 2);
     leader.propose('only one follower has it');
     cluster.deliver((message) => message.to === ahead);
@@ -48,7 +51,7 @@ test('followers that notice one after another, with different logs, need no elec
 });
 
 test('one follower that lost the leader does not depose it', () => {
-  const { cluster, leader } = started(3);
+  const { cluster, leader } = startCluster(3);
   // Node 3 still reaches the other follower, which still receives the leader's heartbeats.
   cluster.cut.add('1>3').add('3>1');
   for (let i = 0; i < 100; i++) {
@@ -60,7 +63,7 @@ test('one follower that lost the leader does not depose it', () => {
 });
 
 test('a leader that is heard of is followed, although connections to it are refused', () => {
-  const { cluster, leader, others } = started(3);
+  const { cluster, leader, others } = startCluster(3);
   const asked: string[] = [];
   cluster.onSend = ({ type }) => asked.push(type);
   for (let i = 0; i < 100; i++) {
@@ -73,7 +76,7 @@ test('a leader that is heard of is followed, although connections to it are refu
 });
 
 test('a leader that is silent and still connected has its whole election timeout', () => {
-  const { cluster, leader } = started(3);
+  const { cluster, leader } = startCluster(3);
   leader.up = false;
   cluster.run(9);
   for (const id of [2, 3]) assert.is(cluster.node(id).raft.leader, 1);
@@ -84,7 +87,7 @@ test('a leader that is silent and still connected has its whole election timeout
 });
 
 test('of two followers that campaign in the same moment one wins, and at once', () => {
-  const { cluster, leader, others } = started(3);
+  const { cluster, leader, others } = startCluster(3);
   leader.crash();
   for (const { raft } of others) raft.reconnectFailed(1);
   // Long enough for a follower to grant pre-votes, but too short for it to request them.
@@ -99,7 +102,7 @@ test('of two followers that campaign in the same moment one wins, and at once', 
 });
 
 test('of two pre-candidates the one with the newer log goes on', () => {
-  const { cluster, leader, others } = started(3);
+  const { cluster, leader, others } = startCluster(3);
   leader.propose('only 3 has it');
   cluster.deliver((message) => message.to === 3);
   leader.crash();

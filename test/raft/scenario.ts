@@ -25,7 +25,7 @@ interface Block {
 
 /** Runs a script and returns its text with the actual output filled in. */
 export function runScenario(text: string): string {
-  const player = new Player();
+  const player = new ScenarioRunner();
   return `${text
     .trim()
     .split(/\n\n+/)
@@ -48,7 +48,7 @@ function parseBlock(block: string): Block {
   };
 }
 
-class Player {
+class ScenarioRunner {
   #cluster = new Cluster(configurationOf([1]));
 
   play(line: string): string[] {
@@ -59,11 +59,11 @@ class Player {
       this.#cluster = new Cluster(configurationOf(voters), { autoSync: words[1] !== 'async' });
       return [];
     }
-    return this.#everybody(command, words) ?? this.#node(command, words);
+    return this.#runClusterCommand(command, words) ?? this.#runNodeCommand(command, words);
   }
 
   /** Runs a cluster-wide command. Returns undefined if the command addresses a single node. */
-  #everybody(command: string, words: string[]): string[] | undefined {
+  #runClusterCommand(command: string, words: string[]): string[] | undefined {
     const cluster = this.#cluster;
     const first = words[0] ?? '';
     switch (command) {
@@ -88,7 +88,7 @@ class Player {
     }
   }
 
-  #node(command: string, [id = '', argument = '']: string[]): string[] {
+  #runNodeCommand(command: string, [id = '', argument = '']: string[]): string[] {
     const node = this.#cluster.node(Number(id));
     const value = Number(argument);
     switch (command) {

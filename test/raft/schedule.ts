@@ -19,7 +19,7 @@ export interface ScheduleResult {
 }
 
 /** The rate of each kind of disruption in a run, derived from its seed. */
-interface Mood {
+interface FaultRates {
   readonly drop: number;
   readonly duplicate: number;
   readonly reorder: number;
@@ -32,7 +32,7 @@ interface Mood {
 export class Schedule {
   readonly random: SeededRandom;
   readonly cluster: Cluster;
-  readonly mood: Mood;
+  readonly mood: FaultRates;
   #nextContext = 1;
   #nextCommand = 1;
   #changes = 0;
@@ -62,13 +62,13 @@ export class Schedule {
   }
 
   run(steps: number): ScheduleResult {
-    for (let i = 0; i < steps; i++) this.#act();
-    this.#settle();
+    for (let i = 0; i < steps; i++) this.#randomStep();
+    this.#checkLiveness();
     let readsAnswered = 0;
     for (const node of this.cluster.all)
       for (const index of node.reads.values()) if (index > 0) readsAnswered++;
     return {
-      decided: this.cluster.invariants.maxDecided,
+      decided: this.cluster.invariants.maxCommittedEntryIndex,
       terms: Math.max(...this.cluster.all.map((node) => node.raft.term)),
       readsAnswered,
       changes: this.#changes,
@@ -77,7 +77,7 @@ export class Schedule {
     };
   }
 
-  #act(): void {
+  #randomStep(): void {
     const { random, mood } = this;
     if (random.chance(mood.crash)) this.#crashOrRestart();
     if (random.chance(mood.partition)) this.#partitionOrHeal();
@@ -180,7 +180,7 @@ export class Schedule {
    * Checks liveness. With the network healed and every node up, the cluster must elect a leader, commit a
    * proposal and replicate it to every member.
    */
-  #settle(): void {
+  #checkLiveness(): void {
     const { cluster } = this;
     cluster.heal();
     for (const node of cluster.all) if (!node.up) node.restart();

@@ -10,15 +10,15 @@ import { runSchedules } from './schedule.ts';
 
 const STEPS = 1500;
 
-function setting(name: string, otherwise: number): number {
+function envNumber(name: string, otherwise: number): number {
   const value = process.env[name];
   return value === undefined ? otherwise : Number(value);
 }
 
 test('every schedule keeps the invariants and finishes when the faults are over', () => {
-  const only = setting('RAFT_SEED', 0);
-  const from = only > 0 ? only : setting('RAFT_FROM', 1);
-  const count = only > 0 ? 1 : setting('RAFT_SEEDS', 300);
+  const only = envNumber('RAFT_SEED', 0);
+  const from = only > 0 ? only : envNumber('RAFT_FROM', 1);
+  const count = only > 0 ? 1 : envNumber('RAFT_SEEDS', 300);
   const { total, failures } = runSchedules(from, count, STEPS);
   assert.is(failures.join('\n'), '');
   if (only > 0) return;

@@ -14,7 +14,7 @@ import { command, ofType, SingleCore } from './single_core.ts';
 const bytes = (length: number): Uint8Array => new Uint8Array(length);
 
 /** Returns a leader whose follower 2 is caught up. */
-function leaderInStep(): SingleCore {
+function leaderWithSyncedFollower(): SingleCore {
   const node = new SingleCore().lead();
   node.drain();
   node.acknowledge(2, 1);
@@ -52,7 +52,7 @@ for (const [name, terms] of Object.entries(FIGURE_7)) {
 }
 
 test('proposals before a Ready share one message to each follower, sent beside the leader’s own write', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   for (let i = 0; i < 5; i++) assert.ok(node.raft.propose([bytes(10)]).ok);
   const ready = node.raft.ready();
   assert.is(ready.entries.length, 5);
@@ -64,14 +64,14 @@ test('proposals before a Ready share one message to each follower, sent beside t
 });
 
 test('a proposal says where it will stand, one entry per element', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   assert.equal(node.raft.propose([bytes(1), bytes(2)]), { ok: true, term: 1, index: 2 });
   assert.equal(node.raft.propose([bytes(1)]), { ok: true, term: 1, index: 4 });
   assert.equal(new SingleCore().raft.propose([bytes(1)]), { ok: false, reason: 'notLeader' });
 });
 
 test('in flight is bounded by bytes, and what is acknowledged makes room', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   node.drain();
   for (let i = 0; i < 9; i++) node.raft.propose([bytes(900)]);
   const sent = ofType(node.drain().messages, 'appendRequest').filter((message) => message.to === 2);
@@ -97,7 +97,7 @@ test('what is in flight is accounted for exactly, however long the queue gets', 
 });
 
 test('an entry larger than every bound is sent alone', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(9000)]);
   const sent = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 2);
   assert.equal(
@@ -107,7 +107,7 @@ test('an entry larger than every bound is sent alone', () => {
 });
 
 test('a message carries at most maxAppendBytes', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   for (let i = 0; i < 6; i++) node.raft.propose([bytes(400)]);
   const sent = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 2);
   assert.equal(
@@ -117,14 +117,14 @@ test('a message carries at most maxAppendBytes', () => {
 });
 
 test('a follower that was never heard of gets one probe, not a stream', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(10)]);
   const toSilent = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 3);
   assert.equal(toSilent, []);
 });
 
 test('a refusal puts a follower in step back to probing; late refusals change nothing', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(10), bytes(10), bytes(10)]);
   node.drain();
   node.acknowledge(2, 2);
@@ -142,7 +142,7 @@ test('a refusal puts a follower in step back to probing; late refusals change no
 });
 
 test('a follower that lost what it had acknowledged is asked once a heartbeat interval, until it has it again', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(10), bytes(10), bytes(10)]);
   node.drain();
   node.acknowledge(2, 4);
@@ -183,7 +183,7 @@ test('a follower that lost what it had acknowledged is asked once a heartbeat in
 });
 
 test('a lost connection means probing; the next answer means streaming again', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   node.raft.peerUnreachable(2);
   node.raft.peerUnreachable(2);
   node.raft.peerUnreachable(77);
@@ -242,7 +242,7 @@ test('the commit index reaches followers without a new proposal, and never past 
 });
 
 test('a follower whose answer comes after the commit is told of it without waiting for a heartbeat', () => {
-  const node = leaderInStep();
+  const node = leaderWithSyncedFollower();
   const told = ofType(node.acknowledge(3, 1).messages, 'appendRequest');
   assert.equal(
     told.map(({ to, commit, entries }) => [to, commit, entries.length]),

@@ -9,7 +9,7 @@ import { MemoryLog } from './memory_log.ts';
 import { configurationEntry, ofType, SingleCore } from './single_core.ts';
 
 /** Returns a leader that has committed the first entry of its term. */
-function settled(configuration: Configuration): SingleCore {
+function establishedLeader(configuration: Configuration): SingleCore {
   const node = new SingleCore({ configuration });
   node.lead(configuration.voters.filter((id) => id !== 1));
   node.drain();
@@ -19,15 +19,17 @@ function settled(configuration: Configuration): SingleCore {
   return node;
 }
 
-function lists(configuration: Configuration): [readonly number[], readonly number[], readonly number[]] {
+function memberLists(
+  configuration: Configuration,
+): [readonly number[], readonly number[], readonly number[]] {
   return [configuration.voters, configuration.votersOutgoing, configuration.learners];
 }
 
 test('a voter is removed by way of C_old,new: majorities of both, then C_new by itself', () => {
-  const node = settled(configurationOf([1, 2, 3, 4]));
+  const node = establishedLeader(configurationOf([1, 2, 3, 4]));
   assert.equal(node.raft.proposeConfiguration({ type: 'remove', id: 4 }), { ok: true, term: 1, index: 2 });
   assert.equal(
-    lists(node.raft.status().configuration),
+    memberLists(node.raft.status().configuration),
     [[1, 2, 3], [1, 2, 3, 4], []],
     'in force as soon as in the log',
   );
@@ -36,7 +38,7 @@ test('a voter is removed by way of C_old,new: majorities of both, then C_new by 
   assert.is(node.raft.commitIndex, 1, '1 and 2 are a majority of the new three, not of the old four');
   node.acknowledge(4, 2);
   assert.is(node.raft.commitIndex, 2);
-  assert.equal(lists(node.raft.status().configuration), [[1, 2, 3], [], []]);
+  assert.equal(memberLists(node.raft.status().configuration), [[1, 2, 3], [], []]);
   const entry = node.log.at(3)!;
   assert.is(entry.kind, ENTRY_CONFIGURATION);
   assert.equal(
@@ -50,19 +52,19 @@ test('a voter is removed by way of C_old,new: majorities of both, then C_new by 
 });
 
 test('a learner takes the place of a voter in one joint change', () => {
-  const node = settled(configurationOf([1, 2, 3], [4]));
+  const node = establishedLeader(configurationOf([1, 2, 3], [4]));
   assert.equal(node.raft.proposeConfiguration({ type: 'replace', id: 2, by: 4 }), {
     ok: true,
     term: 1,
     index: 2,
   });
-  assert.equal(lists(node.raft.status().configuration), [[1, 3, 4], [1, 2, 3], []]);
+  assert.equal(memberLists(node.raft.status().configuration), [[1, 3, 4], [1, 2, 3], []]);
   node.drain();
   node.acknowledge(4, 2);
   assert.is(node.raft.commitIndex, 1, '1 and 4 are a majority of the new three, not of the old three');
   node.acknowledge(3, 2);
   assert.is(node.raft.commitIndex, 2);
-  assert.equal(lists(node.raft.status().configuration), [[1, 3, 4], [], []]);
+  assert.equal(memberLists(node.raft.status().configuration), [[1, 3, 4], [], []]);
   assert.equal(
     node.raft.status().configuration.members.map(({ id }) => id),
     [1, 3, 4],
@@ -104,7 +106,7 @@ test('one change at a time, and none before the leader has committed in its own 
   const fresh = new SingleCore({ terms: [1], term: 1, commit: 1 }).lead();
   const remove = { type: 'remove', id: 3 } as const;
   assert.is(reasonOf(fresh.raft.proposeConfiguration(remove)), 'changeInProgress');
-  const node = settled(configurationOf([1, 2, 3]));
+  const node = establishedLeader(configurationOf([1, 2, 3]));
   assert.ok(node.raft.proposeConfiguration({ type: 'addLearner', member: memberOf(9) }).ok);
   assert.is(reasonOf(node.raft.proposeConfiguration(remove)), 'changeInProgress', 'not committed yet');
   node.drain();
@@ -124,7 +126,7 @@ function reasonOf(result: ReturnType<SingleCore['raft']['proposeConfiguration']>
 }
 
 test('changes that make no sense are refused with a reason', () => {
-  const node = settled(configurationOf([1, 2, 3], [4]));
+  const node = establishedLeader(configurationOf([1, 2, 3], [4]));
   const refused = (change: Parameters<SingleCore['raft']['proposeConfiguration']>[0]): string => {
     const result = node.raft.proposeConfiguration(change);
     return result.ok ? 'ok' : `${result.reason}: ${result.message ?? ''}`;
@@ -147,7 +149,7 @@ test('changes that make no sense are refused with a reason', () => {
     /^invalidChange: exists/,
   );
   assert.match(
-    reasonOf(settled(configurationOf([1])).raft.proposeConfiguration({ type: 'remove', id: 1 })),
+    reasonOf(establishedLeader(configurationOf([1])).raft.proposeConfiguration({ type: 'remove', id: 1 })),
     /^invalidChange/,
   );
   const follower = new SingleCore();
@@ -155,7 +157,7 @@ test('changes that make no sense are refused with a reason', () => {
 });
 
 test('addresses change, and learners come and go, by one entry', () => {
-  const node = settled(configurationOf([1, 2, 3]));
+  const node = establishedLeader(configurationOf([1, 2, 3]));
   const steps = [
     { type: 'addLearner', member: { peerAddress: 'new:1', clientAddress: 'new:2' } },
     { type: 'updateAddresses', member: { id: 4, peerAddress: 'moved:1', clientAddress: 'moved:2' } },
@@ -226,10 +228,10 @@ test('the last two: a leader that removes itself and crashes before anybody has 
   cluster.deliver(
     (message) => message.type !== 'appendRequest' || message.entries.every(({ index }) => index < 3),
   );
-  assert.equal(lists(leader.raft.status().configuration), [[2], [], []]);
+  assert.equal(memberLists(leader.raft.status().configuration), [[2], [], []]);
   leader.crash();
   leader.restart();
-  assert.equal(lists(leader.raft.status().configuration), [[2], [], []]);
+  assert.equal(memberLists(leader.raft.status().configuration), [[2], [], []]);
   cluster.runUntil(() => cluster.leader()?.id === 2, 'node 2 leads alone');
   cluster.run(60);
   assert.is(cluster.leader()?.id, 2);

@@ -16,7 +16,7 @@ function metaOf(index: number, term = 1, sizeBytes = 10): SnapshotMeta {
 }
 
 /** Returns a leader whose log is compacted up to `start`, and whose follower 2 has an empty log. */
-function leaderAfter(start: number, snapshotIndex: number | undefined): SingleCore {
+function compactedLeader(start: number, snapshotIndex: number | undefined): SingleCore {
   const log = new MemoryLog();
   log.reset(start, 1);
   log.append([command(start + 1, 1)]);
@@ -33,19 +33,19 @@ function leaderAfter(start: number, snapshotIndex: number | undefined): SingleCo
   return node;
 }
 
-function refuseAll(node: SingleCore): SnapshotChunkRequest[] {
+function rejectAppends(node: SingleCore): SnapshotChunkRequest[] {
   const { lastIndex } = node.raft.status();
   const refusal = { ...node.appendResponse(2, lastIndex - 1), rejected: true, hintIndex: 0, hintTerm: 0 };
   return ofType(node.step(refusal).messages, 'snapshotChunkRequest');
 }
 
-function stored(node: SingleCore, nextOffset: number, snapshotIndex = 5): SnapshotChunkRequest[] {
+function acknowledgeChunk(node: SingleCore, nextOffset: number, snapshotIndex = 5): SnapshotChunkRequest[] {
   const { term } = node.raft;
   const answer = { type: 'snapshotChunkResponse', from: 2, to: 1, term, snapshotIndex, nextOffset } as const;
   return ofType(node.step(answer).messages, 'snapshotChunkRequest');
 }
 
-function ticked(node: SingleCore, ticks: number): SnapshotChunkRequest[] {
+function chunksAfterTicks(node: SingleCore, ticks: number): SnapshotChunkRequest[] {
   const sent: SnapshotChunkRequest[] = [];
   for (let i = 0; i < ticks; i++) {
     node.ticks(1);
@@ -56,22 +56,22 @@ function ticked(node: SingleCore, ticks: number): SnapshotChunkRequest[] {
 }
 
 test('a follower behind the log’s start gets chunks, one at a time, and appends again once it is installed', () => {
-  const node = leaderAfter(5, 5);
+  const node = compactedLeader(5, 5);
   assert.equal(
-    refuseAll(node).map(({ offset, data }) => [offset, [...data]]),
+    rejectAppends(node).map(({ offset, data }) => [offset, [...data]]),
     [[0, [0, 1, 2, 3]]],
   );
   assert.is(node.raft.status().progress[0]?.state, 'snapshot');
   assert.equal(
-    stored(node, 4).map(({ offset, data }) => [offset, [...data]]),
+    acknowledgeChunk(node, 4).map(({ offset, data }) => [offset, [...data]]),
     [[4, [4, 5, 6, 7]]],
   );
   assert.equal(
-    stored(node, 8).map(({ offset, data }) => [offset, [...data]]),
+    acknowledgeChunk(node, 8).map(({ offset, data }) => [offset, [...data]]),
     [[8, [8, 9]]],
   );
   assert.is(node.raft.counts.snapshotsSent, 0);
-  for (let time = 0; time < 2; time++) assert.equal(stored(node, 10), []);
+  for (let time = 0; time < 2; time++) assert.equal(acknowledgeChunk(node, 10), []);
   assert.is(node.raft.counts.snapshotsSent, 1, 'counted once, when the follower has every byte');
   const after = ofType(node.acknowledge(2, 5).messages, 'appendRequest');
   assert.equal(
@@ -85,30 +85,30 @@ test('a follower behind the log’s start gets chunks, one at a time, and append
 });
 
 test('the follower says where to go on; a chunk without an answer is sent again', () => {
-  const node = leaderAfter(5, 5);
-  refuseAll(node);
+  const node = compactedLeader(5, 5);
+  rejectAppends(node);
   assert.equal(
-    stored(node, 8).map(({ offset }) => offset),
+    acknowledgeChunk(node, 8).map(({ offset }) => offset),
     [8],
     'resumed from an earlier transfer',
   );
   assert.equal(
-    ticked(node, 6).map(({ offset }) => offset),
+    chunksAfterTicks(node, 6).map(({ offset }) => offset),
     [8],
   );
   node.raft.peerUnreachable(2);
   assert.equal(
-    ticked(node, 1).map(({ offset }) => offset),
+    chunksAfterTicks(node, 1).map(({ offset }) => offset),
     [8],
     'at once after the connection was lost',
   );
-  assert.equal(stored(node, 0, 3), [], 'an answer about another snapshot');
+  assert.equal(acknowledgeChunk(node, 0, 3), [], 'an answer about another snapshot');
 });
 
 test('when the word of the installation is lost, an empty append asks for it; a refusal starts anew', () => {
-  const node = leaderAfter(5, 5);
-  refuseAll(node);
-  assert.equal(stored(node, 10), []);
+  const node = compactedLeader(5, 5);
+  rejectAppends(node);
+  assert.equal(acknowledgeChunk(node, 10), []);
   node.ticks(6);
   const asked = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 2);
   assert.equal(
@@ -118,14 +118,14 @@ test('when the word of the installation is lost, an empty append asks for it; a 
   node.step({ ...node.appendResponse(2, 3), rejected: true });
   node.step({ ...node.appendResponse(2, 5), rejected: true });
   assert.equal(
-    ticked(node, 1).map(({ offset }) => offset),
+    chunksAfterTicks(node, 1).map(({ offset }) => offset),
     [0],
   );
 });
 
 test('without a usable snapshot the shell is asked for one, again and again until it is there', () => {
   for (const tooOld of [undefined, 3]) {
-    const node = leaderAfter(5, tooOld);
+    const node = compactedLeader(5, tooOld);
     const refusal = { ...node.appendResponse(2, 6), rejected: true };
     const { readies } = node.step(refusal);
     assert.is(Math.max(...readies.map((ready) => ready.snapshotWanted)), 5);
@@ -133,26 +133,26 @@ test('without a usable snapshot the shell is asked for one, again and again unti
     assert.ok(node.drain().readies.some((ready) => ready.snapshotWanted === 5));
     node.snapshot = { meta: metaOf(6), bytes: new Uint8Array(10) };
     assert.equal(
-      ticked(node, 6).map(({ snapshot }) => snapshot.index),
+      chunksAfterTicks(node, 6).map(({ snapshot }) => snapshot.index),
       [6],
     );
   }
 });
 
 test('a snapshot that goes away in the middle is replaced by the next one', () => {
-  const node = leaderAfter(5, 5);
-  refuseAll(node);
+  const node = compactedLeader(5, 5);
+  rejectAppends(node);
   node.snapshot = { meta: metaOf(6), bytes: new Uint8Array(10) };
-  assert.equal(stored(node, 4), [], 'its bytes are gone');
+  assert.equal(acknowledgeChunk(node, 4), [], 'its bytes are gone');
   assert.equal(
-    ticked(node, 6).map(({ snapshot, offset }) => [snapshot.index, offset]),
+    chunksAfterTicks(node, 6).map(({ snapshot, offset }) => [snapshot.index, offset]),
     [[6, 0]],
   );
 });
 
 test('a follower that turns out to have the log is not sent the rest', () => {
-  const node = leaderAfter(5, 5);
-  refuseAll(node);
+  const node = compactedLeader(5, 5);
+  rejectAppends(node);
   node.acknowledge(2, 3);
   assert.is(node.raft.status().progress[0]?.state, 'snapshot', 'entry 4 is gone');
   node.acknowledge(2, 6);

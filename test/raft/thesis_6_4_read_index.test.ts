@@ -13,7 +13,7 @@ function readStates({ readies }: Drained): ReadState[] {
 function confirm(node: SingleCore, from: number, readRound: number): Drained {
   return node.step({ type: 'heartbeatResponse', from, to: 1, term: node.raft.term, readRound });
 }
-function settled(): SingleCore {
+function establishedLeader(): SingleCore {
   const node = new SingleCore().lead();
   node.drain();
   node.acknowledge(2, 1);
@@ -37,7 +37,7 @@ test('reads wait for a commit in the leader’s own term', () => {
 });
 
 test('one round serves all reads that wait, at the commit index of its start', () => {
-  const node = settled();
+  const node = establishedLeader();
   for (const context of [1, 2, 3]) node.raft.readIndex(context);
   assert.is(ofType(node.drain().messages, 'heartbeatRequest').length, 2);
   node.raft.propose([new Uint8Array(1)]);
@@ -51,7 +51,7 @@ test('one round serves all reads that wait, at the commit index of its start', (
 });
 
 test('answers to rounds from before the read confirm nothing', () => {
-  const node = settled();
+  const node = establishedLeader();
   node.raft.readIndex(1);
   node.drain();
   node.raft.readIndex(2);
@@ -63,7 +63,7 @@ test('answers to rounds from before the read confirm nothing', () => {
 });
 
 test('a later answer confirms the rounds before it; a few rounds are under way at most', () => {
-  const node = settled();
+  const node = establishedLeader();
   let rounds = 0;
   for (let context = 1; context <= 7; context++) {
     node.raft.readIndex(context);
@@ -78,7 +78,7 @@ test('a later answer confirms the rounds before it; a few rounds are under way a
 });
 
 test('a round that was lost is carried by the next heartbeat', () => {
-  const node = settled();
+  const node = establishedLeader();
   node.raft.readIndex(1);
   node.drain();
   node.ticks(2);
@@ -99,7 +99,7 @@ test('a sole voter answers without a round', () => {
 });
 
 test('a leader that loses leadership tells everybody to ask again', () => {
-  const node = settled();
+  const node = establishedLeader();
   node.raft.readIndex(1);
   node.drain();
   node.raft.step({ type: 'readIndexRequest', from: 3, to: 1, term: 1, context: 42 });

@@ -12,16 +12,18 @@ import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { readLevel } from '../../src/node/upgrade/level_record.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { endAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { contentOf, fill } from './content.ts';
 import { unpackProgram } from './kept_program.ts';
 
 const OLD = unpackProgram('0.1.0');
-const earlier: { open: typeof open; connect: typeof connect } = await import(pathToFileURL(OLD.index).href);
+const oldLibrary: { open: typeof open; connect: typeof connect } = await import(
+  pathToFileURL(OLD.index).href
+);
 
-async function levelIn(path: string): Promise<number> {
+async function storedLevel(path: string): Promise<number> {
   const create = async () => {
     throw new Error('the directory holds a node');
   };
@@ -38,14 +40,14 @@ test('a store in which nothing new was used opens with 0.1.0, and with this rele
   await fill(store);
   const content = await contentOf(store);
   await store.close();
-  const before = await earlier.open({ path });
+  const before = await oldLibrary.open({ path });
   assert.equal(await contentOf(before), content);
   const { revision } = await before.put('of 0.1.0', 'x');
   await before.close();
   const again = await open({ path });
   assert.is((await again.getEntry('of 0.1.0'))?.modRevision, revision);
   await again.close();
-  assert.is(await levelIn(path), 0);
+  assert.is(await storedLevel(path), 0);
 });
 
 test('0.1.0 applies, copies and restores the level in force, and shows it to nobody', async () => {
@@ -73,7 +75,7 @@ test('0.1.0 applies, copies and restores the level in force, and shows it to nob
   await node.command.ended;
 
   node = await serve({ data: path, clientPort, peerPort, main: OLD.main });
-  assert.equal(await content(earlier.connect), expected);
+  assert.equal(await content(oldLibrary.connect), expected);
   const snapshot = join(directory, 'snapshot');
   const saved = await kvorum(['snapshot', 'save', snapshot, ...endpoints], { main: OLD.main });
   assert.is(saved.status, 0, saved.stderr);
@@ -81,10 +83,10 @@ test('0.1.0 applies, copies and restores the level in force, and shows it to nob
   const restored = join(directory, 'restored');
   const restore = await kvorum(['restore', snapshot, '--data', restored], { main: OLD.main });
   assert.is(restore.status, 0, restore.stderr);
-  assert.is(await levelIn(path), 1);
-  assert.is(await levelIn(restored), 1);
+  assert.is(await storedLevel(path), 1);
+  assert.is(await storedLevel(restored), 1);
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -22,7 +22,7 @@ async function churn(store: Store, rounds: number): Promise<void> {
   }
 }
 
-async function grantRights({ auth }: Store): Promise<void> {
+async function setUpAuth({ auth }: Store): Promise<void> {
   await auth.addRole('root');
   await auth.addUser('root', ROOT_PASSWORD);
   await auth.grantRole('root', 'root');
@@ -80,7 +80,7 @@ export async function fill(store: Store, lease = -3n): Promise<void> {
   while ((await store.upkeep.quotas()).some(({ counted }) => !counted)) await store.count();
   await store.upkeep.changeAlarm('raise', { type: 'corrupt', member: 0 });
   await store.upkeep.changeAlarm('clear', { type: 'corrupt', member: 0 });
-  await grantRights(store);
+  await setUpAuth(store);
 }
 
 /**
@@ -97,7 +97,7 @@ export async function contentOf(store: Store): Promise<Record<string, unknown>> 
   const events: unknown[] = [];
   for await (const event of store.watch({ fromRevision: compactRevision + 1 })) {
     events.push([event.revision, event.type, hex(event.key), event.version, event.value?.length]);
-    if (event.revision >= revision && events.length >= lastEvents(keys, revision)) break;
+    if (event.revision >= revision && events.length >= minEventCount(keys, revision)) break;
   }
   const all = { revision, compactRevision, keys, oldest, events, ...rest };
   return JSON.parse(JSON.stringify(all)) as Record<string, unknown>;
@@ -132,6 +132,6 @@ export async function stateOf(store: Store): Promise<{ keys: unknown[] } & Recor
  * Returns a lower bound on the number of events at `revision`: the keys last modified at it. A revision can
  * change several keys, and the caller must read all its events.
  */
-function lastEvents(keys: readonly unknown[], revision: number): number {
+function minEventCount(keys: readonly unknown[], revision: number): number {
   return keys.filter((row) => Array.isArray(row) && row[3] === revision).length;
 }

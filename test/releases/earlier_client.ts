@@ -45,7 +45,7 @@ export class EarlierClient {
           this.#recorder.failures.push(`${key} was acknowledged and is not there`);
         this.successes++;
       } catch (error) {
-        this.#recorder.failed(operation, asOfToday(error));
+        this.#recorder.failed(operation, toCurrentKvError(error));
       }
       await sleep(PAUSE_MS);
     }
@@ -53,7 +53,7 @@ export class EarlierClient {
 }
 
 /** Converts an error to this build's `KvError`, because each build has its own error class. */
-function asOfToday(error: unknown): unknown {
+function toCurrentKvError(error: unknown): unknown {
   const { code, message, maybeApplied } = error as KvError;
   return typeof code === 'string' ? new KvError(code, message, { maybeApplied }) : error;
 }

@@ -13,9 +13,9 @@ import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 
 const FILE = 'program.json.br';
-const KEPT = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
+const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
 
-export interface KeptProgram {
+export interface ProgramArchive {
   readonly texts: Readonly<Record<string, string>>;
   readonly binaries: Readonly<Record<string, string>>;
 }
@@ -28,7 +28,7 @@ export interface UnpackedProgram {
 }
 
 /** Writes the archive and returns its size in bytes. */
-export function writeProgram(directory: string, program: KeptProgram): number {
+export function writeProgram(directory: string, program: ProgramArchive): number {
   const text = Buffer.from(JSON.stringify(program));
   const packed = brotliCompressSync(text, {
     params: {
@@ -43,8 +43,8 @@ export function writeProgram(directory: string, program: KeptProgram): number {
 
 /** Extracts the program into a temporary directory that is removed after the test. */
 export function unpackProgram(release: string): UnpackedProgram {
-  const packed = readFileSync(join(KEPT, release, FILE));
-  const { texts, binaries } = JSON.parse(brotliDecompressSync(packed).toString()) as KeptProgram;
+  const packed = readFileSync(join(FIXTURES_DIR, release, FILE));
+  const { texts, binaries } = JSON.parse(brotliDecompressSync(packed).toString()) as ProgramArchive;
   const directory = temporaryDirectory();
   const lay = (path: string, content: string | Buffer): void => {
     mkdirSync(dirname(join(directory, path)), { recursive: true });

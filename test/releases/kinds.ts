@@ -43,7 +43,10 @@ export async function filesOfDisk(disk: Disk, path: string): Promise<Record<stri
   return files;
 }
 
-export async function layOutOnDisk(files: Readonly<Record<string, string>>, disk: MemoryDisk): Promise<void> {
+export async function extractToDisk(
+  files: Readonly<Record<string, string>>,
+  disk: MemoryDisk,
+): Promise<void> {
   for (const [path, content] of Object.entries(files)) {
     const parts = path.split('/').slice(0, -1);
     for (let depth = 1; depth <= parts.length; depth++) {

@@ -14,12 +14,12 @@ import { realPorts } from '../../src/real_ports.ts';
 import type { Disk } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
-import { readKept } from './kept_files.ts';
-import { CLUSTER_CONFIG, filesOfDisk, layOutOnDisk, STORES } from './kinds.ts';
+import { readFixture } from './kept_files.ts';
+import { CLUSTER_CONFIG, extractToDisk, filesOfDisk, STORES } from './kinds.ts';
 
-const KEPT = fileURLToPath(new URL('../../../test/releases/kept/0.1.0', import.meta.url));
+const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept/0.1.0', import.meta.url));
 
-async function change(disk: Disk, path: string, edit: (view: DataView) => void): Promise<void> {
+async function editFile(disk: Disk, path: string, edit: (view: DataView) => void): Promise<void> {
   const bytes = new Uint8Array(await disk.readFile(path));
   edit(new DataView(bytes.buffer));
   const file = await disk.open(path, 'open');
@@ -27,26 +27,26 @@ async function change(disk: Disk, path: string, edit: (view: DataView) => void):
   await file.close();
 }
 
-async function changeJson(disk: MemoryDisk, path: string, name: string): Promise<void> {
+async function bumpJsonVersion(disk: MemoryDisk, path: string, name: string): Promise<void> {
   const { checksum: _, ...document } = JSON.parse(
     Buffer.from(await disk.readFile(`${path}/${name}`)).toString(),
   );
   await writeChecksummedJson(disk, path, name, { ...document, formatVersion: 2, more: 'unknown' });
 }
 
-const oneIn = async (disk: Disk, path: string): Promise<string> =>
+const firstFileIn = async (disk: Disk, path: string): Promise<string> =>
   `${path}/${(await disk.list(path)).sort()[0]}`;
 
 /** Edits that simulate a later format: a different version, and a checksum computed differently. */
-const LATER: Record<string, (disk: MemoryDisk, path: string) => Promise<void>> = {
-  'node.json': (disk, path) => changeJson(disk, path, 'node.json'),
+const LATER_FORMAT_EDITS: Record<string, (disk: MemoryDisk, path: string) => Promise<void>> = {
+  'node.json': (disk, path) => bumpJsonVersion(disk, path, 'node.json'),
   manifest: (disk, path) =>
-    change(disk, `${path}/tree/MANIFEST`, (view) => {
+    editFile(disk, `${path}/tree/MANIFEST`, (view) => {
       view.setUint16(8, 2, true);
       view.setUint8(view.byteLength - 1, view.getUint8(view.byteLength - 1) ^ 1);
     }),
   table: async (disk, path) =>
-    change(disk, await oneIn(disk, `${path}/tree/tables`), (view) => {
+    editFile(disk, await firstFileIn(disk, `${path}/tree/tables`), (view) => {
       const footer = view.byteLength - 64;
       view.setUint16(footer + 36, 2, true);
       view.setUint8(footer + 52, view.getUint8(footer + 52) ^ 1);
@@ -57,12 +57,12 @@ const create = async () => {
   throw new Error('the directory holds a node');
 };
 
-for (const [what, edit] of Object.entries(LATER)) {
+for (const [what, edit] of Object.entries(LATER_FORMAT_EDITS)) {
   for (const name of what === 'table' ? ['closed'] : ['closed', 'cluster']) {
     test(`${what} of a later release (${name})`, async () => {
       const disk = new MemoryDisk();
-      const { files } = readKept(join(KEPT, `${name}.json.gz`));
-      await layOutOnDisk(
+      const { files } = readFixture(join(FIXTURES_DIR, `${name}.json.gz`));
+      await extractToDisk(
         name === 'cluster'
           ? files
           : Object.fromEntries(Object.entries(files).map(([path, file]) => [`node-1/${path}`, file])),
@@ -104,8 +104,8 @@ for (const [what, edit] of Object.entries(LATER)) {
 
 test('a directory names the newest release that has opened it', async () => {
   const disk = new MemoryDisk();
-  const { files } = readKept(join(KEPT, 'cluster.json.gz'));
-  await layOutOnDisk(files, disk);
+  const { files } = readFixture(join(FIXTURES_DIR, 'cluster.json.gz'));
+  await extractToDisk(files, disk);
   const config = parseConfig(CLUSTER_CONFIG);
   const options = { disk, path: 'node-1', ports: realPorts(), config, create };
   const named = async () =>

@@ -11,21 +11,21 @@ import { pathToFileURL } from 'node:url';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { ClusterLab } from '../node/cluster_lab.ts';
 import { contentOf, fill } from './content.ts';
-import { filesOf, type Kept, writeKept } from './kept_files.ts';
+import { filesOf, type ReleaseFixture, writeFixture } from './kept_files.ts';
 import { CLUSTER_CONFIG, filesOfDisk, MEMBERS, type Open, STORES } from './kinds.ts';
 
 const [checkout, out] = process.argv.slice(2);
 if (checkout === undefined || out === undefined) throw new Error('usage: make.js CHECKOUT OUT');
 
-const built = async <T>(path: string): Promise<T> =>
+const importBuilt = async <T>(path: string): Promise<T> =>
   (await import(pathToFileURL(resolve(checkout, 'build', path)).href)) as T;
 
-function keep(name: string, kept: Kept): void {
-  const size = writeKept(join(out!, `${name}.json.gz`), kept);
+function saveFixture(name: string, kept: ReleaseFixture): void {
+  const size = writeFixture(join(out!, `${name}.json.gz`), kept);
   console.log(`${name}: ${size} bytes, ${Object.keys(kept.files).length} files`);
 }
 
-async function makeStore(open: Open, name: keyof typeof STORES): Promise<Kept> {
+async function makeStore(open: Open, name: keyof typeof STORES): Promise<ReleaseFixture> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-release-'));
   try {
     const store = await open({ path, config: { storage: STORES[name] } });
@@ -42,8 +42,10 @@ async function makeStore(open: Open, name: keyof typeof STORES): Promise<Kept> {
   }
 }
 
-async function makeCluster(): Promise<Kept> {
-  const { ClusterLab: Lab } = await built<{ ClusterLab: typeof ClusterLab }>('test/node/cluster_lab.js');
+async function makeCluster(): Promise<ReleaseFixture> {
+  const { ClusterLab: Lab } = await importBuilt<{ ClusterLab: typeof ClusterLab }>(
+    'test/node/cluster_lab.js',
+  );
   const lab = await Lab.start(MEMBERS.length, CLUSTER_CONFIG);
   const leader = await lab.leader();
   const added = await leader.node.service.memberAdd({ peerAddress: 'memory:4', clientAddress: 'client:4' });
@@ -57,8 +59,8 @@ async function makeCluster(): Promise<Kept> {
   return { content, files };
 }
 
-const { open } = await built<{ open: Open }>('src/index.js');
+const { open } = await importBuilt<{ open: Open }>('src/index.js');
 mkdirSync(out, { recursive: true });
-for (const name of ['closed', 'killed', 'rocksdb'] as const) keep(name, await makeStore(open, name));
-keep('cluster', await makeCluster());
+for (const name of ['closed', 'killed', 'rocksdb'] as const) saveFixture(name, await makeStore(open, name));
+saveFixture('cluster', await makeCluster());
 process.exit(0);

@@ -11,7 +11,7 @@ import type { connect } from '../../src/index.ts';
 import { kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { contentOf, fill, ROOT_PASSWORD } from './content.ts';
-import { filesOf, writeKept } from './kept_files.ts';
+import { filesOf, writeFixture } from './kept_files.ts';
 import { unpackProgram } from './kept_program.ts';
 import { STORES } from './kinds.ts';
 
@@ -40,5 +40,5 @@ if (saved.status !== 0) throw new Error(saved.stderr);
 node.command.child.kill('SIGKILL');
 await node.command.ended;
 const files = { ...filesOf(data), [`../snapshot`]: readFileSync(snapshot).toString('base64') };
-console.log(`${writeKept(join(out, 'served.json.gz'), { content, files })} bytes`);
+console.log(`${writeFixture(join(out, 'served.json.gz'), { content, files })} bytes`);
 process.exit(0);

@@ -8,29 +8,29 @@ import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { connect, open } from '../../src/index.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { endAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { loadOrSkip } from '../storage/rocksdb_lab.ts';
 import { test } from '../suite.ts';
 import { contentOf, ROOT_PASSWORD, stateOf } from './content.ts';
-import { layOut, readKept } from './kept_files.ts';
-import { CLUSTER_CONFIG, layOutOnDisk, MEMBERS, STORES } from './kinds.ts';
+import { extractFiles, readFixture } from './kept_files.ts';
+import { CLUSTER_CONFIG, extractToDisk, MEMBERS, STORES } from './kinds.ts';
 
-const DATA = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
-const releases = readdirSync(DATA);
+const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
+const releases = readdirSync(FIXTURES_DIR);
 assert.ok(releases.length > 0, 'no release is kept');
 const rocksdb = await loadOrSkip();
 
 for (const release of releases) {
-  const keptAs = (name: string) => readKept(join(DATA, release, `${name}.json.gz`));
+  const keptAs = (name: string) => readFixture(join(FIXTURES_DIR, release, `${name}.json.gz`));
 
   for (const name of ['closed', 'killed', 'rocksdb'] as const) {
     if (name === 'rocksdb' && rocksdb === undefined) continue;
     test(`a store of ${release} opens whole (${name})`, async () => {
       const { content, files } = keptAs(name);
       const path = temporaryDirectory();
-      layOut(files, path);
+      extractFiles(files, path);
       const options = { path, config: { storage: STORES[name] } };
       let store = await open(options);
       assert.equal(await contentOf(store), content);
@@ -45,7 +45,7 @@ for (const release of releases) {
   test(`a served node of ${release} goes on, and its snapshot is restored`, async () => {
     const { content, files } = keptAs('served');
     const directory = temporaryDirectory();
-    layOut(files, join(directory, 'node'));
+    extractFiles(files, join(directory, 'node'));
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
     const config = { storage: STORES.closed };
     const node = await serve({ data: join(directory, 'node'), clientPort, peerPort, config });
@@ -73,7 +73,7 @@ for (const release of releases) {
     for (const id of MEMBERS) {
       const own = Object.entries(files).filter(([path]) => path.startsWith(`node-${id}/`));
       const disk = new MemoryDisk();
-      await layOutOnDisk(Object.fromEntries(own), disk);
+      await extractToDisk(Object.fromEntries(own), disk);
       lab.disks.set(id, disk);
     }
     try {
@@ -89,6 +89,6 @@ for (const release of releases) {
   });
 }
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { ROOT } from '../docs/blocks.ts';
-import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
@@ -89,6 +89,6 @@ for (const release of readdirSync(PROGRAMS)) {
   });
 }
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

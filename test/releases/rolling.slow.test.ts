@@ -10,10 +10,10 @@ import * as assert from 'uvu/assert';
 import type { connect } from '../../src/index.ts';
 import { Workload } from '../chaos/clients.ts';
 import { historyLines, transactionLines } from '../chaos/history_file.ts';
-import { HISTORY_FILES, judge, judgeHistories } from '../chaos/judge.ts';
+import { checkHistories, checkRound, HISTORY_FILES } from '../chaos/judge.ts';
 import { Recorder } from '../chaos/recorder.ts';
 import { Watchers } from '../chaos/watchers.ts';
-import { endAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { SeededRandom } from '../raft/random.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
@@ -22,7 +22,7 @@ import { unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 
 const OLD = unpackProgram('0.1.0');
-const TODAY = undefined;
+const CURRENT_BUILD = undefined;
 
 test('three nodes of 0.1.0 are upgraded under load, one of them back and forth', async () => {
   const cluster = await RollingCluster.start(3, OLD.main);
@@ -46,7 +46,7 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   const first = await cluster.leader();
   const [second, third] = cluster.members.filter((member) => member !== first);
   for (const member of [second!, third!]) {
-    await cluster.change(member, TODAY);
+    await cluster.restartWith(member, CURRENT_BUILD);
     await progress();
     const refused = await run('upgrade', 'finish');
     assert.is(refused.status, 1);
@@ -57,8 +57,8 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
     await cluster.admin.moveLeader(leader.id);
     await progress();
   }
-  await cluster.change(second!, OLD.main);
-  for (const member of [first, second!]) await cluster.change(member, TODAY);
+  await cluster.restartWith(second!, OLD.main);
+  for (const member of [first, second!]) await cluster.restartWith(member, CURRENT_BUILD);
   const joined = await cluster.join(OLD.main, third!);
   await progress();
   await cluster.leave(joined);
@@ -76,7 +76,7 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   await workload.stop();
   await earlier.stop();
   await workload.readAll();
-  watchers.hurry();
+  watchers.disableDelays();
   await eventually('keys with a time to live to be gone', async () =>
     (await cluster.state()).entries.every(({ expiresAtMs }) => expiresAtMs === 0) ? true : undefined,
   );
@@ -84,7 +84,7 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   await eventually('the watchers', () => (watchers.haveReached(settled.toRevision) ? true : undefined));
   await watchers.stop();
   const { operations, failures } = recorder;
-  const findings = judge({
+  const findings = checkRound({
     ...recorder,
     settled,
     shifts: [],
@@ -97,7 +97,7 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   ];
   for (const [i, { file }] of HISTORY_FILES.entries())
     writeFileSync(join(directory, file), `${lines[i]!.join('\n')}\n`);
-  assert.equal([...failures, ...findings, ...(await judgeHistories(directory))], []);
+  assert.equal([...failures, ...findings, ...(await checkHistories(directory))], []);
   await Promise.all([workload.close(), watchers.close()]);
 
   // A node that restarts or joins with the earlier release is rejected and logs the reason.
@@ -112,11 +112,11 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   await cluster.admin.memberRemove(stranger.node.id);
   await cluster.stop(stranger);
   await cluster.stop(third!);
-  await cluster.startMember(third!, TODAY);
-  await cluster.settled();
+  await cluster.startMember(third!, CURRENT_BUILD);
+  await cluster.waitForCatchUp();
   await cluster.close();
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -5,7 +5,7 @@
 import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { DirectNode, type HeldEntry, type HeldEvent } from '../chaos/direct_node.ts';
+import { DirectNode, type StoredEntry, type StoredEvent } from '../chaos/direct_node.ts';
 import { type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
@@ -22,12 +22,12 @@ export interface RollingMember {
 export class RollingCluster {
   readonly members: RollingMember[] = [];
   readonly admin: AdminClient;
-  readonly #founders: string;
+  readonly #initialMembers: string;
 
   private constructor(members: RollingMember[]) {
     this.members = members;
     this.admin = connectAdmin({ endpoints: this.endpoints, ports: realPorts() });
-    this.#founders = members
+    this.#initialMembers = members
       .map(({ id, peerPort, endpoint }) => `${id}=127.0.0.1:${peerPort}/${endpoint}`)
       .join(',');
   }
@@ -36,10 +36,10 @@ export class RollingCluster {
   static async start(count: number, main: string | undefined): Promise<RollingCluster> {
     const directory = temporaryDirectory();
     const members: RollingMember[] = [];
-    for (let id = 1; id <= count; id++) members.push(await placed(directory, id));
+    for (let id = 1; id <= count; id++) members.push(await allocateMember(directory, id));
     const cluster = new RollingCluster(members);
     await Promise.all(members.map((member) => cluster.startMember(member, main)));
-    await cluster.settled();
+    await cluster.waitForCatchUp();
     return cluster;
   }
 
@@ -52,13 +52,13 @@ export class RollingCluster {
   }
 
   async startMember(member: RollingMember, main: string | undefined): Promise<void> {
-    const args = ['--id', String(member.id), '--cluster', this.#founders];
+    const args = ['--id', String(member.id), '--cluster', this.#initialMembers];
     member.node = await serve({ ...member, args, main });
   }
 
   /** Allocates a directory and ports for another node. */
   place(): Promise<RollingMember> {
-    return placed(temporaryDirectory(), 0);
+    return allocateMember(temporaryDirectory(), 0);
   }
 
   /** Adds a node, which joins through a member. */
@@ -67,7 +67,7 @@ export class RollingCluster {
     const node = await serve({ ...place, args: ['--join', through.endpoint], main });
     const member = { ...place, id: node.id, node };
     this.members.push(member);
-    await this.settled();
+    await this.waitForCatchUp();
     return member;
   }
 
@@ -79,10 +79,10 @@ export class RollingCluster {
   }
 
   /** Stops a member gracefully and restarts it with another program. */
-  async change(member: RollingMember, main: string | undefined): Promise<void> {
+  async restartWith(member: RollingMember, main: string | undefined): Promise<void> {
     await this.stop(member);
     await this.startMember(member, main);
-    await this.settled();
+    await this.waitForCatchUp();
   }
 
   async stop(member: RollingMember): Promise<void> {
@@ -94,7 +94,7 @@ export class RollingCluster {
    * Waits until all running members are voters and have nearly caught up with the leader. Returns their
    * statuses.
    */
-  settled(): Promise<NodeStatus[]> {
+  waitForCatchUp(): Promise<NodeStatus[]> {
     return eventually('every member to follow', async () => {
       const statuses = await this.admin.clusterStatus();
       const leader = statuses.find(({ role }) => role === 'leader');
@@ -109,7 +109,7 @@ export class RollingCluster {
   }
 
   async leader(): Promise<RollingMember> {
-    return this.member((await this.settled()).find(({ role }) => role === 'leader')!.id);
+    return this.member((await this.waitForCatchUp()).find(({ role }) => role === 'leader')!.id);
   }
 
   /**
@@ -119,11 +119,11 @@ export class RollingCluster {
   async state(): Promise<{
     toRevision: number;
     fromRevision: number;
-    entries: HeldEntry[];
-    events: HeldEvent[];
+    entries: StoredEntry[];
+    events: StoredEvent[];
   }> {
     const statuses = await eventually('all members to be equally far', async () => {
-      const all = await this.settled();
+      const all = await this.waitForCatchUp();
       return all.every(({ revision }) => revision === all[0]!.revision) ? all : undefined;
     });
     const toRevision = statuses[0]!.revision;
@@ -146,7 +146,7 @@ export class RollingCluster {
   }
 }
 
-async function placed(directory: string, id: number): Promise<RollingMember> {
+async function allocateMember(directory: string, id: number): Promise<RollingMember> {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const data = `${directory}/node-${id}`;
   return { id, data, clientPort, peerPort, endpoint: `127.0.0.1:${clientPort}`, node: undefined };

@@ -11,7 +11,7 @@ import { test } from '../suite.ts';
 import { projectRoot } from './source_file.ts';
 
 /** Returns the names of the rules that the given built files violate. */
-function broken(files: Record<string, string>): string[] {
+function violatedRules(files: Record<string, string>): string[] {
   const folder = mkdtempSync(join(tmpdir(), 'kvorum-rules-'));
   try {
     for (const [path, text] of Object.entries({ 'package.json': '{"type":"module"}', ...files })) {
@@ -32,8 +32,8 @@ function broken(files: Record<string, string>): string[] {
 
 test('a layer that imports what it may not is found, and so is a pure one that imports Node', () => {
   assert.equal(
-    broken({
-      'build/src/raft/raft.js': "import '../kv/command.js';",
+    violatedRules({
+      'build/src/raft/raft.js': "import '../kv/model/command.js';",
       'build/src/kv/model/command.js': "import 'node:fs';",
     }),
     ['kv-pure', 'raft-layer'],
@@ -42,7 +42,7 @@ test('a layer that imports what it may not is found, and so is a pure one that i
 
 test('cycles and files that are not there are found', () => {
   assert.equal(
-    broken({
+    violatedRules({
       'build/src/kv/a.js': "import './b.js';",
       'build/src/kv/b.js': "import './a.js';\nimport './gone.js';",
     }),
@@ -52,7 +52,7 @@ test('cycles and files that are not there are found', () => {
 
 test('the product does not import tests', () => {
   assert.equal(
-    broken({
+    violatedRules({
       'build/src/node/node.js': "import '../../test/x.js';",
       'build/test/x.js': 'export const x = 1;',
     }),
@@ -62,7 +62,7 @@ test('the product does not import tests', () => {
 
 test('what the table allows is allowed', () => {
   assert.equal(
-    broken({
+    violatedRules({
       'build/src/index.js': "import './node/node.js';\nimport './errors.js';",
       'build/src/node/node.js':
         "import '../raft/raft.js';\nimport '../service/service.js';\nimport 'node:path';",

@@ -6,6 +6,7 @@ import { readSources, type SourceFile, sourceFile } from './source_file.ts';
 import {
   ASSEMBLY_RULES,
   commentWidth,
+  deterministicOnly,
   fileNames,
   lineLimit,
   MAX_LINES,
@@ -18,18 +19,18 @@ import {
   pureFolders,
   type Rule,
   SOURCE_RULES,
-  simulated,
 } from './source_rules.ts';
 
-const at = (path: string, text: string): SourceFile => sourceFile(path, text);
+const sourceAt = (path: string, text: string): SourceFile => sourceFile(path, text);
 
 /** Asserts that the rule reports exactly one violation for each sample. */
-function fires(rule: Rule, path: string, samples: readonly string[]): void {
-  for (const sample of samples) assert.is(rule(at(path, sample)).length, 1, `must fire: ${path}: ${sample}`);
-}
-function silent(rule: Rule, path: string, samples: readonly string[]): void {
+function assertFlags(rule: Rule, path: string, samples: readonly string[]): void {
   for (const sample of samples)
-    assert.equal(rule(at(path, sample)), [], `must be silent: ${path}: ${sample}`);
+    assert.is(rule(sourceAt(path, sample)).length, 1, `must fire: ${path}: ${sample}`);
+}
+function assertAllows(rule: Rule, path: string, samples: readonly string[]): void {
+  for (const sample of samples)
+    assert.equal(rule(sourceAt(path, sample)), [], `must be silent: ${path}: ${sample}`);
 }
 
 test('TypeScript sources keep every rule', () => {
@@ -48,7 +49,7 @@ test('AssemblyScript sources keep theirs', () => {
 
 test('the scanner tells code from comments, strings, templates and regular expressions', () => {
   // biome-ignore-start lint/suspicious/noTemplateCurlyInString: the samples are sources
-  const views = at(
+  const views = sourceAt(
     'x.ts',
     [
       'const a = "await"; // await',
@@ -63,7 +64,7 @@ test('the scanner tells code from comments, strings, templates and regular expre
 });
 
 test('imports are found in every form, with what is left of them in JavaScript', () => {
-  const found = at(
+  const found = sourceAt(
     'x.ts',
     [
       "import a from './a.ts';",
@@ -107,10 +108,10 @@ test('pure folders: clocks, chance, timers, promises and the process are found',
     'console.log(1);',
     'const t = performance.now();',
   ];
-  fires(pureFolders, 'src/raft/x.ts', bad);
-  fires(pureFolders, 'src/kv/x.ts', bad);
-  silent(pureFolders, 'src/node/x.ts', bad);
-  silent(pureFolders, 'src/raft/x.ts', [
+  assertFlags(pureFolders, 'src/raft/x.ts', bad);
+  assertFlags(pureFolders, 'src/kv/x.ts', bad);
+  assertAllows(pureFolders, 'src/node/x.ts', bad);
+  assertAllows(pureFolders, 'src/raft/x.ts', [
     '// process.exit(), await, Date.now()',
     'const text = "await Promise";',
     'let x: MaybePromise<number>; this.process(x);',
@@ -131,10 +132,10 @@ test('the shell: time and chance that do not come through ports are found', () =
     'AbortSignal.timeout(5);',
   ];
   for (const path of ['src/node/x.ts', 'src/storage/x.ts', 'src/client/x.ts', 'transports/x.ts'])
-    fires(portsOnly, path, bad);
+    assertFlags(portsOnly, path, bad);
   for (const path of ['src/real_ports.ts', 'src/cli/x.ts', 'src/index.ts', 'test/x.ts', 'bench/x.ts'])
-    silent(portsOnly, path, bad);
-  silent(portsOnly, 'transports/x.ts', ['socket.setTimeout(5);', 'new Date(record.expiresAtMs);']);
+    assertAllows(portsOnly, path, bad);
+  assertAllows(portsOnly, 'transports/x.ts', ['socket.setTimeout(5);', 'new Date(record.expiresAtMs);']);
 });
 
 test('what would make simulated runs differ is found', () => {
@@ -148,10 +149,10 @@ test('what would make simulated runs differ is found', () => {
     'const now = Date.now();',
   ];
   for (const path of ['src/node/x.ts', 'src/storage/x.ts', 'src/client/x.ts', 'src/sim/x.ts'])
-    fires(simulated, path, bad);
+    assertFlags(deterministicOnly, path, bad);
   for (const path of ['src/cli/x.ts', 'src/real_ports.ts', 'src/sim/core/scheduler.ts', 'test/x.ts'])
-    silent(simulated, path, bad);
-  silent(simulated, 'src/sim/x.ts', [
+    assertAllows(deterministicOnly, path, bad);
+  assertAllows(deterministicOnly, 'src/sim/x.ts', [
     "import type { Socket } from 'node:net';",
     "import { crc32 } from 'node:zlib';",
     'this.process.kill();',
@@ -160,7 +161,7 @@ test('what would make simulated runs differ is found', () => {
 });
 
 test('any and silenced compiler errors are found', () => {
-  fires(noAny, 'src/x.ts', [
+  assertFlags(noAny, 'src/x.ts', [
     'let x: any;',
     'const y = x as any;',
     'let z: any[];',
@@ -168,7 +169,7 @@ test('any and silenced compiler errors are found', () => {
     '// @ts-ignore',
     '/* @ts-expect-error */',
   ]);
-  silent(noAny, 'src/x.ts', [
+  assertAllows(noAny, 'src/x.ts', [
     '// any of them',
     'Promise.any(list);',
     'const s = "any";',
@@ -177,30 +178,34 @@ test('any and silenced compiler errors are found', () => {
 });
 
 test('barrels are found', () => {
-  fires(noBarrel, 'src/kv/all.ts', [
+  assertFlags(noBarrel, 'src/kv/all.ts', [
     "export { a } from './a.ts';",
     "import { a } from './a.ts';\nexport { a };",
   ]);
-  fires(noBarrel, 'src/kv/x.ts', ["export * from './a.ts';\nexport const b = 1;"]);
-  fires(noBarrel, 'src/kv/index.ts', ['export const a = 1;']);
-  silent(noBarrel, 'src/kv/x.ts', [
+  assertFlags(noBarrel, 'src/kv/x.ts', ["export * from './a.ts';\nexport const b = 1;"]);
+  assertFlags(noBarrel, 'src/kv/index.ts', ['export const a = 1;']);
+  assertAllows(noBarrel, 'src/kv/x.ts', [
     "import { a } from './a.ts';\nexport const b = a;\nexport { a };",
     "import './side_effect.ts';",
     "export { crc32 } from 'node:zlib';",
   ]);
-  silent(noBarrel, 'src/index.ts', ["export { a } from './a.ts';"]);
+  assertAllows(noBarrel, 'src/index.ts', ["export { a } from './a.ts';"]);
 });
 
 test('long files are found', () => {
   const long = (lines: number): string => '// line\n'.repeat(lines);
-  fires(lineLimit, 'src/x.ts', [long(MAX_LINES + 1)]);
-  fires(lineLimit, 'assembly/x.ts', [long(MAX_LINES + 1)]);
-  silent(lineLimit, 'src/x.ts', [long(MAX_LINES)]);
+  assertFlags(lineLimit, 'src/x.ts', [long(MAX_LINES + 1)]);
+  assertFlags(lineLimit, 'assembly/x.ts', [long(MAX_LINES + 1)]);
+  assertAllows(lineLimit, 'src/x.ts', [long(MAX_LINES)]);
 });
 
 test('files that do not open with a comment are found', () => {
-  fires(opensWithComment, 'src/x.ts', ["import './a.ts'; // late", '', '#!/usr/bin/env node\nconst a = 1;']);
-  silent(opensWithComment, 'src/x.ts', ['/** Why. */', '// Why.', '#!/usr/bin/env node\n/** Why. */']);
+  assertFlags(opensWithComment, 'src/x.ts', [
+    "import './a.ts'; // late",
+    '',
+    '#!/usr/bin/env node\nconst a = 1;',
+  ]);
+  assertAllows(opensWithComment, 'src/x.ts', ['/** Why. */', '// Why.', '#!/usr/bin/env node\n/** Why. */']);
 });
 
 test('file names that name nothing are found', () => {
@@ -211,19 +216,19 @@ test('file names that name nothing are found', () => {
     'src/log_manager.ts',
     'src/Engine.ts',
   ])
-    fires(fileNames, path, ['']);
+    assertFlags(fileNames, path, ['']);
   for (const path of ['src/kv/model/command.ts', 'test/a/b.slow.test.ts', 'test/x.test.ts'])
-    silent(fileNames, path, ['']);
+    assertAllows(fileNames, path, ['']);
 });
 
 test('errors that are swallowed are found', () => {
-  fires(noSilentCatch, 'src/x.ts', [
+  assertFlags(noSilentCatch, 'src/x.ts', [
     'try { a(); } catch {}',
     'try { a(); } catch (error) {\n}',
     'a().catch(() => {});',
     'a().catch((_error) => undefined);',
   ]);
-  silent(noSilentCatch, 'src/x.ts', [
+  assertAllows(noSilentCatch, 'src/x.ts', [
     'try { a(); } catch { /* it was only a hint */ }',
     'try { a(); } catch (error) { report(error); }',
     'a().catch((error) => report(error));',
@@ -233,14 +238,14 @@ test('errors that are swallowed are found', () => {
 });
 
 test('tests that are left out are found', () => {
-  fires(noHiddenTests, 'test/x.test.ts', ["test.only('a', run);", "test.skip('a', run);"]);
-  silent(noHiddenTests, 'test/x.test.ts', ["test('only', run);"]);
+  assertFlags(noHiddenTests, 'test/x.test.ts', ["test.only('a', run);", "test.skip('a', run);"]);
+  assertAllows(noHiddenTests, 'test/x.test.ts', ["test('only', run);"]);
 });
 
 test('a comment wider than the formatter allows is found, a long string is not', () => {
   const long = 'x'.repeat(108);
-  fires(commentWidth, 'src/a.ts', [`// ${long}`, `/**\n * ${long}\n */`, `a(); // ${long}`]);
-  silent(commentWidth, 'src/a.ts', [`// ${long.slice(1)}`, `a('// ${long}');`]);
+  assertFlags(commentWidth, 'src/a.ts', [`// ${long}`, `/**\n * ${long}\n */`, `a(); // ${long}`]);
+  assertAllows(commentWidth, 'src/a.ts', [`// ${long.slice(1)}`, `a('// ${long}');`]);
 });
 
 test.run();

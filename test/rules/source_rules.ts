@@ -27,7 +27,7 @@ export const pureFolders: Rule = (file) =>
     ? findAll(file, file.code, IMPURE, (name) => `${name} in a pure folder`)
     : [];
 
-const TIME_AND_CHANCE =
+const TIME_AND_RANDOMNESS =
   /\bDate\.now\b|\bnew Date\(\s*\)|\bMath\.random\b|\bperformance\.now\b|\bAbortSignal\.timeout\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID)\s*\(/g;
 
 /** Files that implement ports. The real disk is one, so it may use random names for temporary files. */
@@ -42,10 +42,10 @@ const REAL_PORTS = new Set([
 export const portsOnly: Rule = (file) => {
   if (!isProduct(file.path) || layerOf(file.path)?.mayImport === 'everything') return [];
   if (REAL_PORTS.has(file.path)) return [];
-  return findAll(file, file.code, TIME_AND_CHANCE, (name) => `${name}: take it from src/ports.ts`);
+  return findAll(file, file.code, TIME_AND_RANDOMNESS, (name) => `${name}: take it from src/ports.ts`);
 };
 
-const REAL_WORLD =
+const NONDETERMINISTIC =
   /\bnew Date\(\s*\)|\bDate\.now\b|\bMath\.random\b|(?<![.\w$])(?:performance|AbortSignal)\.(?:now|timeout|timeOrigin)\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID|getRandomValues)\s*\(|(?<![.\w$])process\.(?:nextTick|hrtime|memoryUsage|cpuUsage|resourceUsage|uptime|env|on|once|emit|exit|version|versions|platform|arch)\b|\bnew (?:Worker|MessageChannel|WeakRef|FinalizationRegistry)\b|\bAtomics\.(?:wait|waitAsync)\b|\b(?:localeCompare|toLocale\w+)\s*\(|(?<![.\w$])Intl\b/g;
 
 const HARMLESS_MODULES = new Set(['node:zlib', 'node:fs', 'node:path', 'node:url', 'node:crypto']);
@@ -98,7 +98,7 @@ const NOT_SIMULATED = [
  * on GC timing or the locale. Type imports are allowed. So are `node:fs` and the path modules for loading
  * WebAssembly, and `node:crypto` for hashing.
  */
-export const simulated: Rule = (file) => {
+export const deterministicOnly: Rule = (file) => {
   if (!file.path.startsWith('src/')) return [];
   if (NOT_SIMULATED.some((path) => (path.endsWith('/') ? file.path.startsWith(path) : file.path === path)))
     return [];
@@ -108,7 +108,7 @@ export const simulated: Rule = (file) => {
       !typeOnly && specifier.startsWith('node:') && !HARMLESS_MODULES.has(specifier),
   );
   return [
-    ...findAll(file, file.code, REAL_WORLD, (name) => `${name}: ${why}`),
+    ...findAll(file, file.code, NONDETERMINISTIC, (name) => `${name}: ${why}`),
     ...imports.map(({ specifier, line }) => `${file.path}:${line}: ${specifier}: ${why}`),
   ];
 };
@@ -131,11 +131,17 @@ const RE_EXPORT = /\bexport\s+(?:type\s+)?(?:\*[^;]*|\{[^}]*\}[^;]*);/g;
 const BUILT_IN = /\bfrom\s*'node:/;
 
 /** The package's entry points. */
-const ENTRIES = new Set(['src/index.ts', 'src/client.ts', 'src/otel.ts', 'src/sim.ts', 'assembly/index.ts']);
+const ENTRY_POINTS = new Set([
+  'src/index.ts',
+  'src/client.ts',
+  'src/otel.ts',
+  'src/sim.ts',
+  'assembly/index.ts',
+]);
 
 /** Forbids barrel files, except for the package's entry points. Import from the declaring file instead. */
 export const noBarrel: Rule = (file) => {
-  if (ENTRIES.has(file.path)) return [];
+  if (ENTRY_POINTS.has(file.path)) return [];
   const problems = findAll(file, file.code, /\bexport\s+(?:type\s+)?\*/g, () => '`export *` makes a barrel');
   const rest = file.code.replace(IMPORT_STATEMENT, '').replace(RE_EXPORT, '');
   const exportsSomething = /\bexport\b/.test(file.code);
@@ -172,7 +178,7 @@ export const commentWidth: Rule = (file) => {
 export const opensWithComment: Rule = (file) =>
   /^(?:#![^\n]*\n)?\s*\/[/*]/.test(file.text) ? [] : [`${file.path}:1: does not open with a comment`];
 
-const VAGUE = new Set(
+const VAGUE_WORDS = new Set(
   'util utils common commons helper helpers manager managers handler handlers processor processors misc stuff'.split(
     ' ',
   ),
@@ -182,7 +188,7 @@ const VAGUE = new Set(
 export const fileNames: Rule = (file) => {
   const words = file.path.split(/[/_.-]/);
   const problems = words
-    .filter((word) => VAGUE.has(word))
+    .filter((word) => VAGUE_WORDS.has(word))
     .map((word) => `${file.path}:1: "${word}" names nothing`);
   const name = file.path.slice(file.path.lastIndexOf('/') + 1);
   if (!/^[a-z0-9_]+(?:\.slow)?(?:\.test)?\.ts$/.test(name))
@@ -191,7 +197,8 @@ export const fileNames: Rule = (file) => {
 };
 
 const EMPTY_CATCH = /\bcatch\s*(?:\([^)]*\)\s*)?\{\s*\}/g;
-const SWALLOWED = /\.catch\(\s*(?:\(\s*\w*\s*\)|\w+)\s*=>\s*(?:\{\s*\}|undefined|null|void 0)\s*\)/g;
+const SWALLOWED_REJECTION =
+  /\.catch\(\s*(?:\(\s*\w*\s*\)|\w+)\s*=>\s*(?:\{\s*\}|undefined|null|void 0)\s*\)/g;
 
 /**
  * A swallowed error needs a comment with the reason, either in the empty block or above the line that ignores
@@ -201,7 +208,7 @@ export const noSilentCatch: Rule = (file) => {
   const problems = findAll(file, file.commentedCode, EMPTY_CATCH, () => 'empty catch');
   if (!isProduct(file.path)) return problems;
   const lines = file.text.split('\n');
-  for (const match of file.commentedCode.matchAll(SWALLOWED)) {
+  for (const match of file.commentedCode.matchAll(SWALLOWED_REJECTION)) {
     const line = lineAt(file.text, match.index);
     const near = lines.slice(Math.max(0, line - 2), line).join('\n');
     if (!/\/\/|\*\//.test(near)) problems.push(`${file.path}:${line}: rejection swallowed without a word`);
@@ -219,7 +226,7 @@ export const noHiddenTests: Rule = (file) =>
 export const SOURCE_RULES: readonly Rule[] = [
   pureFolders,
   portsOnly,
-  simulated,
+  deterministicOnly,
   noAny,
   noBarrel,
   lineLimit,

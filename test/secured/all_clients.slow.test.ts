@@ -14,10 +14,10 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { Etcdctl } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAll, kvorum } from '../end_to_end/processes.ts';
+import { killAll, kvorum } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
-import { type Files, newAuthority, newSigningKey, PASSWORD, SecuredTrio } from './secured_trio.ts';
+import { type CertificateFiles, newAuthority, newSigningKey, PASSWORD, SecuredTrio } from './secured_trio.ts';
 
 const run = promisify(execFile);
 const binaries = requireBinaries(['etcdctl']);
@@ -28,10 +28,10 @@ test.before(async () => {
 });
 test.after(async () => {
   await trio?.stop();
-  await endAll();
+  await killAll();
 });
 
-const etcdClient = ({ certFile, keyFile }: Files): Etcd3 =>
+const etcdClient = ({ certFile, keyFile }: CertificateFiles): Etcd3 =>
   new Etcd3({
     hosts: trio.endpoints.map((one) => `https://${one}`),
     credentials: {
@@ -43,7 +43,7 @@ const etcdClient = ({ certFile, keyFile }: Files): Etcd3 =>
   });
 
 /** Makes sequential calls until stopped, and records the failures. */
-class Load {
+class LoadLoop {
   readonly failures: string[] = [];
   calls = 0;
   #stopping = false;
@@ -74,7 +74,7 @@ const writeAndRead =
   };
 
 /** Returns the certificate that each node presents to a new client. */
-function shown(files: Files): Promise<X509Certificate[]> {
+function servedCertificates(files: CertificateFiles): Promise<X509Certificate[]> {
   return Promise.all(
     trio.endpoints.map(async (endpoint) => {
       const [host, port] = endpoint.split(':') as [string, string];
@@ -88,9 +88,9 @@ function shown(files: Files): Promise<X509Certificate[]> {
   );
 }
 
-async function whenShown(what: string, expected: (one: X509Certificate) => boolean): Promise<void> {
+async function waitForCertificates(what: string, expected: (one: X509Certificate) => boolean): Promise<void> {
   const files = trio.issueClient('watcher');
-  await eventually(what, async () => ((await shown(files)).every(expected) ? true : undefined));
+  await eventually(what, async () => ((await servedCertificates(files)).every(expected) ? true : undefined));
 }
 
 if (binaries !== undefined) {
@@ -131,9 +131,9 @@ if (binaries !== undefined) {
     const byCertificate = await trio.connect('app');
     const npm = etcdClient(trio.issueClient('app'));
     const loads = [
-      new Load(writeAndRead(byPassword, 'password')),
-      new Load(writeAndRead(byCertificate, 'certificate')),
-      new Load(async (n) => {
+      new LoadLoop(writeAndRead(byPassword, 'password')),
+      new LoadLoop(writeAndRead(byCertificate, 'certificate')),
+      new LoadLoop(async (n) => {
         await npm.put('app/npm').value(n);
         assert.is(await npm.get('app/npm').number(), n);
       }),
@@ -142,13 +142,13 @@ if (binaries !== undefined) {
     const second = newAuthority('second');
 
     // Rotate the node certificates under the same CA.
-    const [before] = await shown(trio.issueClient('watcher'));
+    const [before] = await servedCertificates(trio.issueClient('watcher'));
     for (const id of [1, 2, 3]) trio.issueNode(id);
-    await whenShown('new certificates', (one) => one.serialNumber !== before?.serialNumber);
+    await waitForCertificates('new certificates', (one) => one.serialNumber !== before?.serialNumber);
 
     // Rotate the token signing key.
     const key = newSigningKey();
-    trio.sign(key);
+    trio.useSigningKey(key);
     const endMs = Date.now() + 6_000;
     await eventually('the tokens of the first key to end', () => (Date.now() > endMs ? true : undefined));
     trio.trustOnly(key);
@@ -158,13 +158,13 @@ if (binaries !== undefined) {
     trio.useAuthority(second);
     for (const id of [1, 2, 3]) trio.issueNode(id);
     trio.issueClient('app');
-    await whenShown('certificates of the new authority', (one) => one.issuer.includes('second'));
+    await waitForCertificates('certificates of the new authority', (one) => one.issuer.includes('second'));
     // This client does not reload its certificate files, so restart it when the old CA is removed.
     await loads.pop()!.stop();
     npm.close();
     trio.trust([second]);
     const later = etcdClient(trio.issueClient('app'));
-    loads.push(new Load(async (n) => void (await later.put('app/npm').value(n))));
+    loads.push(new LoadLoop(async (n) => void (await later.put('app/npm').value(n))));
     const passed = loads.map(({ calls }) => calls);
     await eventually('calls after all of this', () =>
       loads.every(({ calls }, i) => calls > passed[i]! + 50) ? true : undefined,

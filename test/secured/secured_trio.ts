@@ -16,11 +16,11 @@ import { eventually } from '../waiting.ts';
 const IDS = [1, 2, 3] as const;
 const HOST = '127.0.0.1';
 export const PASSWORD = 'correct horse';
-const TOKEN_SECONDS = 5;
+const TOKEN_TTL_SECONDS = 5;
 /** Generous, because other tests may load the machine. */
-const CALL_LIMIT_MS = 20_000;
+const CALL_TIMEOUT_MS = 20_000;
 
-export interface Files {
+export interface CertificateFiles {
   readonly certFile: string;
   readonly keyFile: string;
 }
@@ -41,14 +41,14 @@ export class SecuredTrio {
     this.#authority = newAuthority('first');
     this.trust([this.#authority]);
     for (const id of IDS) this.issueNode(id);
-    this.sign(newSigningKey());
+    this.useSigningKey(newSigningKey());
   }
 
   static async start(): Promise<SecuredTrio> {
     const trio = new SecuredTrio(await freePorts(6));
     await Promise.all(IDS.map((id) => trio.#serve(id)));
     const root = await trio.connect('root');
-    await enforceRights(root);
+    await enableAuth(root);
     await root.close();
     return trio;
   }
@@ -76,14 +76,14 @@ export class SecuredTrio {
     this.#issue(`node-${id}`, { commonName: `node-${id}`, usage: 'node', hosts: [HOST, 'localhost'], uris });
   }
 
-  issueClient(user: string): Files {
+  issueClient(user: string): CertificateFiles {
     return this.#issue(`client-${user}`, { commonName: user, usage: 'client' });
   }
 
   /**
    * Signs new tokens with this key. Tokens signed with earlier keys stay valid until `trustOnly` is called.
    */
-  sign(key: SigningKey): void {
+  useSigningKey(key: SigningKey): void {
     appendFileSync(this.jwtFile, key.publicPem);
     writeFileSync(this.jwtKeyFile, key.privatePem, { mode: 0o600 });
   }
@@ -99,7 +99,7 @@ export class SecuredTrio {
   connect(user: string, more: Partial<ConnectOptions> = {}): Promise<Store> {
     const { endpoints, caFile } = this;
     const tls = { caFile, ...this.issueClient(user) };
-    return eventually('a store', () => connect({ endpoints, tls, timeoutMs: CALL_LIMIT_MS, ...more }));
+    return eventually('a store', () => connect({ endpoints, tls, timeoutMs: CALL_TIMEOUT_MS, ...more }));
   }
 
   async stop(): Promise<void> {
@@ -122,7 +122,7 @@ export class SecuredTrio {
           tls: files,
           peerTls: files,
           auth: {
-            token: `jwt,pub-key=${this.jwtFile},priv-key=${this.jwtKeyFile},sign-method=ES256,ttl=${TOKEN_SECONDS}s`,
+            token: `jwt,pub-key=${this.jwtFile},priv-key=${this.jwtKeyFile},sign-method=ES256,ttl=${TOKEN_TTL_SECONDS}s`,
           },
           audit: { directory: this.auditDirectory(id) },
         },
@@ -135,7 +135,7 @@ export class SecuredTrio {
     return join(this.directory, `${name}.pem`);
   }
 
-  #issue(name: string, options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>): Files {
+  #issue(name: string, options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>): CertificateFiles {
     const made = issueCertificate(this.#authority, { ...options, nowMs: Date.now() });
     const [certFile, keyFile] = [this.#path(name), this.#path(`${name}-key`)];
     writeFileSync(certFile, made.certificatePem);
@@ -161,7 +161,7 @@ export function newSigningKey(): SigningKey {
 /**
  * Creates the users root and app, and enables authentication. The user app may read and write under `app/`.
  */
-async function enforceRights({ auth }: Store): Promise<void> {
+async function enableAuth({ auth }: Store): Promise<void> {
   await auth.addUser('root', PASSWORD);
   await auth.grantRole('root', 'root');
   await auth.addRole('app');

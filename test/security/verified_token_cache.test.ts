@@ -9,7 +9,7 @@ import { test } from '../suite.ts';
  * Returns a cache that records its verifications. Tokens expire at 100 ms, and those starting with x are
  * rejected.
  */
-function counted(): {
+function recordingCache(): {
   readonly checks: string[];
   readonly tokens: VerifiedTokenCache<{ expiresAtMs: number }>;
 } {
@@ -24,7 +24,7 @@ function counted(): {
 }
 
 test('one check for all who show a new token, none until it ends, and one again with other keys', async () => {
-  const { checks, tokens } = counted();
+  const { checks, tokens } = recordingCache();
   const found = await Promise.all(Array.from({ length: 50 }, () => tokens.getOrVerify('a', 1, 0)));
   assert.is(checks.length, 1);
   assert.is(tokens.getOrVerify('a', 1, 99), found[0], 'at once');
@@ -35,7 +35,7 @@ test('one check for all who show a new token, none until it ends, and one again 
 });
 
 test('what was found with keys that were replaced meanwhile does not stay', async () => {
-  const { checks, tokens } = counted();
+  const { checks, tokens } = recordingCache();
   const early = tokens.getOrVerify('a', 1, 0);
   await Promise.all([early, tokens.getOrVerify('a', 2, 0)]);
   assert.is(checks.length, 2);
@@ -43,7 +43,7 @@ test('what was found with keys that were replaced meanwhile does not stay', asyn
 });
 
 test('refusals are not kept, and everything is bounded', async () => {
-  const { checks, tokens } = counted();
+  const { checks, tokens } = recordingCache();
   for (let i = 0; i < 2; i++)
     assert.is(await codeOf(async () => tokens.getOrVerify('x', 1, 0)), 'UNAUTHENTICATED');
   assert.is(checks.length, 2);

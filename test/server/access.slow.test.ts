@@ -14,9 +14,13 @@ import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
 
 const DIRECTORY_WARNING = 'other users of this machine can read the data directory';
-const ALLOWED = 3;
+const MAX_FAILED_LOGINS = 3;
 const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
-const config = { door, storage: { durability: 'os' as const }, rates: { failedLoginsPerMinute: ALLOWED } };
+const config = {
+  door,
+  storage: { durability: 'os' as const },
+  rates: { failedLoginsPerMinute: MAX_FAILED_LOGINS },
+};
 
 let server: Server;
 const logger = new RecordedLogger();
@@ -70,7 +74,7 @@ const LOGINS: Readonly<Record<string, (user: string, password: string) => Promis
 };
 
 /** The rate-limit error of each door. REST also sends Retry-After. */
-const REFUSALS: Readonly<Record<string, RegExp>> = {
+const RATE_LIMIT_ERRORS: Readonly<Record<string, RegExp>> = {
   rest: /^429 [1-5] .*"RATE_LIMITED"/,
   json: /too many requests/,
   grpc: /too many requests/,
@@ -81,9 +85,10 @@ for (const [name, login] of Object.entries(LOGINS))
   test(`wrong passwords are refused unchecked after some have failed: ${name}`, async () => {
     // The limit applies whether or not the user exists.
     const user = name === 'rest' ? 'ann' : `nobody-${name}`;
-    for (let i = 0; i < ALLOWED; i++) assert.not.match(await login(user, 'wrong'), REFUSALS[name]!);
-    assert.match(await login(user, 'right'), REFUSALS[name]!);
-    assert.not.match(await login('root', 'right'), REFUSALS[name]!, 'others log in');
+    for (let i = 0; i < MAX_FAILED_LOGINS; i++)
+      assert.not.match(await login(user, 'wrong'), RATE_LIMIT_ERRORS[name]!);
+    assert.match(await login(user, 'right'), RATE_LIMIT_ERRORS[name]!);
+    assert.not.match(await login('root', 'right'), RATE_LIMIT_ERRORS[name]!, 'others log in');
   });
 
 if (process.platform !== 'win32')
@@ -91,7 +96,7 @@ if (process.platform !== 'win32')
     assert.is(statSync(path).mode & 0o777, 0o700);
     for (const file of readdirSync(path, { recursive: true, encoding: 'utf8' }))
       assert.is(statSync(join(path, file)).mode & 0o077, 0, file);
-    assert.not(logger.of('warn').includes(DIRECTORY_WARNING));
+    assert.not(logger.messagesAt('warn').includes(DIRECTORY_WARNING));
     const open = join(temporaryDirectory(), 'my node');
     mkdirSync(open);
     chmodSync(open, 0o755);

@@ -20,7 +20,7 @@ import { tcpTransport } from '../transports/tcp_lab.ts';
 const SAME_MACHINE: ProbedRoute = { localHost: '127.0.0.1', remoteHost: '127.0.0.9' };
 const OTHER_MACHINE: ProbedRoute = { localHost: '10.0.0.2', remoteHost: '10.0.0.1' };
 
-function told(
+function advertisedPair(
   routes: ProbedRoute[],
   peerAddress: string,
   clientAddress: string,
@@ -31,19 +31,27 @@ function told(
 }
 
 test('a wildcard becomes the host that the members see, that of other machines first', () => {
-  assert.equal(told([SAME_MACHINE], '0.0.0.0:1', '[::]:2'), ['127.0.0.1:1', '127.0.0.1:2']);
-  assert.equal(told([SAME_MACHINE, OTHER_MACHINE], '0.0.0.0:1', '[::]:2'), ['10.0.0.2:1', '10.0.0.2:2']);
-  assert.equal(told([OTHER_MACHINE], 'node-2:1', 'node-2:2'), ['node-2:1', 'node-2:2']);
+  assert.equal(advertisedPair([SAME_MACHINE], '0.0.0.0:1', '[::]:2'), ['127.0.0.1:1', '127.0.0.1:2']);
+  assert.equal(advertisedPair([SAME_MACHINE, OTHER_MACHINE], '0.0.0.0:1', '[::]:2'), [
+    '10.0.0.2:1',
+    '10.0.0.2:2',
+  ]);
+  assert.equal(advertisedPair([OTHER_MACHINE], 'node-2:1', 'node-2:2'), ['node-2:1', 'node-2:2']);
 });
 
 test('a loopback address is refused where members of other machines would have to connect to it', async () => {
-  assert.equal(told([SAME_MACHINE], '127.0.0.1:1', 'localhost:2'), ['127.0.0.1:1', 'localhost:2']);
-  const refused = await failureOf((async () => told([OTHER_MACHINE], '127.0.0.1:1', '10.0.0.2:2'))());
+  assert.equal(advertisedPair([SAME_MACHINE], '127.0.0.1:1', 'localhost:2'), ['127.0.0.1:1', 'localhost:2']);
+  const refused = await failureOf(
+    (async () => advertisedPair([OTHER_MACHINE], '127.0.0.1:1', '10.0.0.2:2'))(),
+  );
   assert.is(refused.code, 'CONFIG_INVALID');
   assert.match(refused.message, /127\.0\.0\.1:1.*--peer-listen HOST:PORT.*10\.0\.0\.2.*--peer-advertise/);
   const logger = new RecordedLogger();
-  assert.equal(told([OTHER_MACHINE], '10.0.0.2:1', '127.0.0.1:2', logger), ['10.0.0.2:1', '127.0.0.1:2']);
-  assert.match(logger.of('warn').join(), /127\.0\.0\.1:2, where only those on this machine do/);
+  assert.equal(advertisedPair([OTHER_MACHINE], '10.0.0.2:1', '127.0.0.1:2', logger), [
+    '10.0.0.2:1',
+    '127.0.0.1:2',
+  ]);
+  assert.match(logger.messagesAt('warn').join(), /127\.0\.0\.1:2, where only those on this machine do/);
 });
 
 test('founders of a cluster name their machines; one that is alone need not', async () => {
@@ -68,7 +76,7 @@ test('a probe tells the member that it looks for from another one, and from nobo
   const heard: string[] = [];
   const address = await member.start({ frame: () => void heard.push('frame') });
   const probe = (id: number, cluster = clusterId, at = address): ReturnType<typeof probePeer> =>
-    probePeer({ clusterId: cluster, id, address: at, ports, timeoutMs: 5_000, ways });
+    probePeer({ clusterId: cluster, id, address: at, ports, timeoutMs: 5_000, connectors: ways });
   try {
     const routes = await Promise.all([probe(1), probe(1)]);
     for (const route of routes) assert.equal(route, { localHost: '127.0.0.1', remoteHost: '127.0.0.1' });
@@ -97,18 +105,18 @@ test('a peer that stays out of reach is one line in the log, with the address th
     reports.onEvent({ type: 'connectFailed', peer: 2, address, error, retryMs: 1 });
   };
   for (; nowMs < 60_000; nowMs += 1_000) fail('a:1');
-  assert.equal(logger.of('warn'), ['node 2 cannot be reached at a:1; trying again']);
+  assert.equal(logger.messagesAt('warn'), ['node 2 cannot be reached at a:1; trying again']);
   // The warning delay restarts when the address changes, and after the peer has been reachable.
   fail('b:1');
-  assert.is(logger.of('warn').length, 1);
+  assert.is(logger.messagesAt('warn').length, 1);
   const back = (): void => reports.onEvent({ type: 'connected', peer: 2, address: 'b:1' });
   back();
   back();
-  assert.equal(logger.of('info'), ['node 2 is reached at b:1']);
+  assert.equal(logger.messagesAt('info'), ['node 2 is reached at b:1']);
   for (; nowMs < 90_000; nowMs += 1_000) fail('b:1');
   back();
-  assert.is(logger.of('warn').length, 2);
-  assert.is(logger.of('info').length, 2);
+  assert.is(logger.messagesAt('warn').length, 2);
+  assert.is(logger.messagesAt('info').length, 2);
   reports.onEvent({
     type: 'incomingRefused',
     peer: 3,
@@ -116,11 +124,11 @@ test('a peer that stays out of reach is one line in the log, with the address th
     code: 'CLUSTER_MISMATCH',
     reason: 'another cluster',
   });
-  assert.is(logger.of('warn').at(-1), 'incomingRefused');
+  assert.is(logger.messagesAt('warn').at(-1), 'incomingRefused');
   const closed = { type: 'incomingClosed', remote: 'c:1', reason: 'closed' } as const;
   reports.onEvent({ ...closed, peer: 2 });
   reports.onEvent({ ...closed, peer: FIRST_PROBE_ID });
-  assert.is(logger.of('warn').filter((message) => message === 'incomingClosed').length, 1);
+  assert.is(logger.messagesAt('warn').filter((message) => message === 'incomingClosed').length, 1);
 });
 
 test('strangers who connect on and on leave a few lines a minute, and do not hide those of peers', () => {

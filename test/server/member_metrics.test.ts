@@ -8,7 +8,7 @@ import { FakeService } from '../api/fake_service.ts';
 import { test } from '../suite.ts';
 import { Scrape } from './scrape.ts';
 
-function shown(role: 'leader' | 'follower'): Scrape {
+function scrapeAs(role: 'leader' | 'follower'): Scrape {
   const conditions = memberHealthMetrics([
     { id: 2, silentMs: 90_000, replacedInMs: 0 },
     { id: 4, isSpare: true },
@@ -29,13 +29,13 @@ test('only the leader tells of others, and only of those with something to tell'
     [...scrape.values].flatMap(([name, value]) =>
       name.startsWith('kvorum_member_') ? [`${name} ${value}`] : [],
     );
-  assert.equal(members(shown('leader')), [
+  assert.equal(members(scrapeAs('leader')), [
     'kvorum_member_replaced_in_seconds{peer="2"} 0',
     'kvorum_member_silent_seconds{peer="2"} 90',
     'kvorum_member_spare{peer="4"} 1',
   ]);
-  assert.equal(members(shown('follower')), []);
-  assert.is(shown('follower').value('kvorum_leader_priority'), 3);
+  assert.equal(members(scrapeAs('follower')), []);
+  assert.is(scrapeAs('follower').value('kvorum_leader_priority'), 3);
 });
 
 test.run();

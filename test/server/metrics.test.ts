@@ -61,7 +61,7 @@ test('writes move the log, the applied state and the counts of proposals', async
   assert.is(after.value('kvorum_raft_proposals_pending'), 0);
   assert.ok(moved('kvorum_audit_records_total') >= 10);
   assert.is(after.value('kvorum_metrics_unreadable_total'), 0);
-  assert.equal(logger.of('warn'), []);
+  assert.equal(logger.messagesAt('warn'), []);
 });
 
 test('what clients hold is counted while they hold it', async () => {

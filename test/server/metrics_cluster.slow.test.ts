@@ -7,21 +7,21 @@
 import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { Trio } from '../api/grpc/etcdctl.ts';
+import { ThreeNodeCluster } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { Scrape } from './scrape.ts';
 
-let trio: Trio;
+let trio: ThreeNodeCluster;
 
 test.before(async () => {
-  trio = await Trio.start();
+  trio = await ThreeNodeCluster.start();
 });
 test.after(async () => {
   await trio.stop();
-  await endAll();
+  await killAll();
 });
 
 const scrape = (id: number): Promise<Scrape> => Scrape.of(trio.endpoint(id));
@@ -73,7 +73,7 @@ test('when the leader dies the others see another one, and cannot send to the de
   const leader = await trio.leader();
   const left = [1, 2, 3].filter((id) => id !== leader);
   const before = new Map(await Promise.all(left.map(async (id) => [id, await scrape(id)] as const)));
-  await trio.end(leader, 'SIGKILL');
+  await trio.stopNode(leader, 'SIGKILL');
   const next = await trio.leader();
   const failures = `etcd_network_peer_sent_failures_total{To="${leader}"}`;
   const seen = 'etcd_server_leader_changes_seen_total';
@@ -99,7 +99,7 @@ test('when the leader dies the others see another one, and cannot send to the de
   assert.is(now.value(failed), before.get(next)!.value(failed), 'the living one is reached');
 
   // Kill a second node. The cluster loses its leader, writes fail and the "no leader" alert fires.
-  await trio.end(living, 'SIGKILL');
+  await trio.stopNode(living, 'SIGKILL');
   const alone = await eventually('the last node to step down', async () => {
     const one = await scrape(next);
     return one.value('etcd_server_has_leader') === 0 ? one : undefined;
@@ -112,7 +112,7 @@ test('when the leader dies the others see another one, and cannot send to the de
   await store?.close();
   assert.is(alone.value('etcd_server_is_leader'), 0);
   const failedName = 'etcd_server_proposals_failed_total';
-  await trio.begin(living);
+  await trio.startNode(living);
   await trio.leader();
   const after = await scrape(next);
   assert.is(after.value('etcd_server_has_leader'), 1);

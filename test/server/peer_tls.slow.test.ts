@@ -17,7 +17,7 @@ import { type Server, startServer } from '../../src/server.ts';
 import { probePeer } from '../../transports/probe.ts';
 import { TcpConnector } from '../../transports/tcp.ts';
 import { testCertificates } from '../certificates.ts';
-import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
@@ -28,7 +28,7 @@ const KEYS = ['a', 'b'];
 const authorities = [testCertificates(), testCertificates()] as const;
 test.after(async () => {
   for (const authority of authorities) authority.remove();
-  await endAll();
+  await killAll();
 });
 
 type Mode = 'off' | 'both' | 'require';
@@ -143,7 +143,7 @@ class RunningCluster {
   }
 
   /** Waits until every node has reloaded its certificates and renewed its connections. */
-  async renewed(rounds: number): Promise<void> {
+  async waitForReload(rounds: number): Promise<void> {
     for (const [id, logger] of this.loggers)
       await eventually(`node ${id} has read its files`, () => {
         const lines = logger.lines.filter(({ message }) => message === 'certificates were reread');
@@ -156,11 +156,11 @@ class RunningCluster {
   }
 
   /** Probes node 1 without TLS. Returns 'welcome' or the error message. */
-  async answerToPlain(): Promise<string> {
+  async probeWithoutTls(): Promise<string> {
     const way = new TcpConnector({ listen: '127.0.0.1:0' });
     const { clusterId } = this.servers.get(1)!;
     const { peerAddress: address } = this.#members[0]!;
-    const options = { clusterId, id: 1, address, ways: [way], ports: realPorts(), timeoutMs: 5_000 };
+    const options = { clusterId, id: 1, address, connectors: [way], ports: realPorts(), timeoutMs: 5_000 };
     return probePeer(options).then(
       () => 'welcome',
       (error: Error) => error.message,
@@ -211,22 +211,22 @@ test('a cluster moves to TLS, to another authority and back, and no call fails',
   const clients = stores.map((store, process) => new RecordedClient(store, process, history));
 
   await cluster.switchTo('both');
-  assert.is(await cluster.answerToPlain(), 'welcome');
+  assert.is(await cluster.probeWithoutTls(), 'welcome');
   await cluster.switchTo('require');
-  assert.match(await cluster.answerToPlain(), /a connection without TLS/);
+  assert.match(await cluster.probeWithoutTls(), /a connection without TLS/);
 
   await cluster.join(first);
 
   const { terms } = cluster;
   const before = cluster.warnings.length;
   cluster.trust([first, second]);
-  await cluster.renewed(1);
+  await cluster.waitForReload(1);
   cluster.issue(second);
-  await cluster.renewed(2);
+  await cluster.waitForReload(2);
   cluster.trust([second]);
-  await cluster.renewed(3);
-  const renewed = history.length;
-  await eventually('clients go on', () => (history.length > renewed + 100 ? true : undefined));
+  await cluster.waitForReload(3);
+  const waitForReload = history.length;
+  await eventually('clients go on', () => (history.length > waitForReload + 100 ? true : undefined));
   assert.equal(cluster.terms, terms, 'nobody was elected');
   assert.equal(cluster.warnings.slice(before), [], 'no connection was lost or refused');
 

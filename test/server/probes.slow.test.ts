@@ -18,13 +18,16 @@ import { eventually } from '../waiting.ts';
 
 const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
 
-interface Probed {
+interface ProbeFixture {
   readonly start: (more?: Partial<ServerOptions>) => Promise<Server>;
   /** Requests a path and returns the HTTP status and body. */
   readonly ask: (path: string, method?: string) => Promise<readonly [number, string]>;
 }
 
-async function probed(config: ConfigInput, run: (parts: Probed) => Promise<void>): Promise<void> {
+async function withProbePort(
+  config: ConfigInput,
+  run: (parts: ProbeFixture) => Promise<void>,
+): Promise<void> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-probes-'));
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
   const servers: Server[] = [];
@@ -55,7 +58,7 @@ test('where clients need certificates, whoever has none can still probe the node
     keyFile: files.server.key,
     trustedCaFile: files.ca.certificate,
   };
-  await probed({ tls }, async ({ start, ask }) => {
+  await withProbePort({ tls }, async ({ start, ask }) => {
     const server = await start();
     await eventually('the node is ready', async () => ((await ask('/readyz'))[0] === 200 ? true : undefined));
     assert.equal(await ask('/livez'), [200, 'ok\n']);
@@ -73,7 +76,7 @@ test('where clients need certificates, whoever has none can still probe the node
 });
 
 test('a node that is told to stop is unready first, and serves clients meanwhile', async () => {
-  await probed({ probes: { drainMs: 1_000 } }, async ({ start, ask }) => {
+  await withProbePort({ probes: { drainMs: 1_000 } }, async ({ start, ask }) => {
     const server = await start();
     await server.whenLed(10_000);
     await using store = await connect({ endpoints: [server.clientAddress] });
@@ -97,7 +100,7 @@ test('a founder that waits for the others has a start under way, and no reason t
     { id: 1, peerAddress: other, clientAddress: '127.0.0.1:1' },
     { id: 2, peerAddress: own, clientAddress: '127.0.0.1:2' },
   ];
-  await probed({ door: { ...door, peerListen: own } }, async ({ start, ask }) => {
+  await withProbePort({ door: { ...door, peerListen: own } }, async ({ start, ask }) => {
     const server = await start({ founders: { members } });
     assert.is(server.nodeId, 2, 'found by its address');
     const [status, body] = await ask('/startupz?verbose');

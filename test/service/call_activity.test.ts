@@ -6,7 +6,7 @@ import type { Service, WatchSink } from '../../src/service/service.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
-function activityAt() {
+function createActivity() {
   const time = { nowMs: 50_000 };
   const activity = new CallActivity({ monotonicMs: () => time.nowMs, wallMs: () => 0 });
   const call = (operation: string, tookMs: number, error?: unknown): void =>
@@ -16,7 +16,7 @@ function activityAt() {
 }
 
 test('calls are counted by kind, and timed when they succeed', () => {
-  const { call, status } = activityAt();
+  const { call, status } = createActivity();
   for (let i = 0; i < 98; i++) call('get', 1);
   call('scan', 200);
   call('rangePage', 200);
@@ -34,7 +34,7 @@ test('calls are counted by kind, and timed when they succeed', () => {
 });
 
 test('what takes no time, and what takes for ever, has its place', () => {
-  const { call, status } = activityAt();
+  const { call, status } = createActivity();
   call('get', 0);
   assert.is(activityLatencyMs(status(), 'reads', 0.99), 0.01);
   call('write', 1e9);
@@ -42,7 +42,7 @@ test('what takes no time, and what takes for ever, has its place', () => {
 });
 
 test('times are those of the last seconds, counts those since the start', () => {
-  const { call, status, time } = activityAt();
+  const { call, status, time } = createActivity();
   call('get', 100);
   time.nowMs += 10_000;
   call('get', 1);
@@ -55,7 +55,7 @@ test('times are those of the last seconds, counts those since the start', () => 
 });
 
 test('events of watches are counted on their way to the client', async () => {
-  const { activity, status } = activityAt();
+  const { activity, status } = createActivity();
   let told: WatchSink | undefined;
   const service = {
     watch: async (_request: unknown, sink: WatchSink) => {

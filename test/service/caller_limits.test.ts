@@ -11,10 +11,10 @@ import { test } from '../suite.ts';
 const MINUTE = 60_000;
 
 const userNamed = (user: string): Identity => ({ user, generation: 1, expiresAtMs: 0 });
-const from = (remoteAddress: string | undefined): Caller => callerOf('rest', { remoteAddress });
+const callerFrom = (remoteAddress: string | undefined): Caller => callerOf('rest', { remoteAddress });
 
 /** Returns the retry delay of a rate-limited call, or 0 if the call is admitted. */
-function waitOf(begin: () => void): number {
+function retryDelayMs(begin: () => void): number {
   try {
     begin();
     return 0;
@@ -33,40 +33,41 @@ class Requests {
     this.#rates = new CallerRateLimiter({ userRequestsPerSecond, addressRequestsPerSecond });
   }
   /** Makes 100 calls and returns how many are admitted. */
-  passed(user: string | undefined, address: string | undefined, operation = 'get'): number {
+  countAdmitted(user: string | undefined, address: string | undefined, operation = 'get'): number {
     const identity = user === undefined ? undefined : userNamed(user);
-    const call = { operation, identity, caller: from(address), request: {}, startedMs: this.nowMs };
-    return Array.from({ length: 100 }, () => waitOf(() => this.#rates.begin(call))).filter((ms) => ms === 0)
-      .length;
+    const call = { operation, identity, caller: callerFrom(address), request: {}, startedMs: this.nowMs };
+    return Array.from({ length: 100 }, () => retryDelayMs(() => this.#rates.begin(call))).filter(
+      (ms) => ms === 0,
+    ).length;
   }
 }
 
 test('requests a second are counted for each user, wherever the user is', () => {
   const requests = new Requests(10, 0);
-  assert.is(requests.passed('ann', '10.0.0.1'), 10);
-  assert.is(requests.passed('ann', '10.0.0.2'), 0);
-  assert.is(requests.passed('bob', '10.0.0.1'), 10);
-  assert.is(requests.passed(undefined, '10.0.0.1'), 100, 'nobody is no user');
+  assert.is(requests.countAdmitted('ann', '10.0.0.1'), 10);
+  assert.is(requests.countAdmitted('ann', '10.0.0.2'), 0);
+  assert.is(requests.countAdmitted('bob', '10.0.0.1'), 10);
+  assert.is(requests.countAdmitted(undefined, '10.0.0.1'), 100, 'nobody is no user');
   requests.nowMs += 500;
-  assert.is(requests.passed('ann', '10.0.0.1'), 5);
+  assert.is(requests.countAdmitted('ann', '10.0.0.1'), 5);
 });
 
 test('requests a second are counted for each address, of IPv6 for each network; a refused one takes nothing', () => {
   const requests = new Requests(15, 10);
-  assert.is(requests.passed('ann', '10.0.0.1'), 10);
-  assert.is(requests.passed('ann', '::ffff:10.0.0.1'), 0);
-  assert.is(requests.passed('ann', '10.0.0.2'), 5, 'what was refused took none of the user');
-  assert.is(requests.passed(undefined, '2001:db8::1'), 10);
-  assert.is(requests.passed(undefined, '2001:db8::2'), 0);
-  assert.is(requests.passed(undefined, undefined), 100, 'over a NATS server nobody has an address');
+  assert.is(requests.countAdmitted('ann', '10.0.0.1'), 10);
+  assert.is(requests.countAdmitted('ann', '::ffff:10.0.0.1'), 0);
+  assert.is(requests.countAdmitted('ann', '10.0.0.2'), 5, 'what was refused took none of the user');
+  assert.is(requests.countAdmitted(undefined, '2001:db8::1'), 10);
+  assert.is(requests.countAdmitted(undefined, '2001:db8::2'), 0);
+  assert.is(requests.countAdmitted(undefined, undefined), 100, 'over a NATS server nobody has an address');
 });
 
 test('other nodes are not limited, nor is what keeps leases and finds nodes; without limits nobody is', () => {
   const requests = new Requests(1, 1);
-  assert.is(requests.passed('', '10.0.0.1'), 100);
+  assert.is(requests.countAdmitted('', '10.0.0.1'), 100);
   for (const operation of ['leases.keepAlive', 'status'])
-    assert.is(requests.passed('ann', '10.0.0.1', operation), 100);
-  assert.is(new Requests(0, 0).passed('ann', '10.0.0.1'), 100);
+    assert.is(requests.countAdmitted('ann', '10.0.0.1', operation), 100);
+  assert.is(new Requests(0, 0).countAdmitted('ann', '10.0.0.1'), 100);
 });
 
 class Logins {
@@ -80,13 +81,13 @@ class Logins {
     return {
       operation: 'auth.authenticate',
       identity: undefined,
-      caller: from(address),
+      caller: callerFrom(address),
       request,
       startedMs: this.nowMs,
     };
   }
   begin(call: ServiceCall): number {
-    return waitOf(() => this.#logins.begin(call));
+    return retryDelayMs(() => this.#logins.begin(call));
   }
   end(call: ServiceCall, code?: 'AUTH_FAILED' | 'TIMEOUT'): void {
     this.#logins.end(
@@ -96,32 +97,32 @@ class Logins {
     );
   }
   /** Attempts a login. Returns the retry delay in ms, or 0 if the password was checked. */
-  try(user: string, address: string | undefined, right = false): number {
+  attempt(user: string, address: string | undefined, right = false): number {
     const call = this.call(user, address);
     const waitMs = this.begin(call);
     if (waitMs === 0) this.end(call, right ? undefined : 'AUTH_FAILED');
     return waitMs;
   }
   /** Returns how many wrong passwords are checked before the rate limit applies. */
-  guesses(user: string, address: string | undefined, most = 1_000): number {
+  countAllowedGuesses(user: string, address: string | undefined, most = 1_000): number {
     let count = 0;
-    while (count < most && this.try(user, address) === 0) count++;
+    while (count < most && this.attempt(user, address) === 0) count++;
     return count;
   }
 }
 
 test('after ten wrong passwords a user name waits at that address, longer each time; elsewhere it does not', () => {
   const logins = new Logins();
-  assert.is(logins.guesses('root', '10.0.0.1'), 10);
-  assert.is(logins.try('root', '10.0.0.1', true), 5_000, 'the right password waits, too');
-  assert.is(logins.try('root', '10.0.0.2', true), 0);
-  assert.is(logins.try('ann', '10.0.0.1', true), 0);
+  assert.is(logins.countAllowedGuesses('root', '10.0.0.1'), 10);
+  assert.is(logins.attempt('root', '10.0.0.1', true), 5_000, 'the right password waits, too');
+  assert.is(logins.attempt('root', '10.0.0.2', true), 0);
+  assert.is(logins.attempt('ann', '10.0.0.1', true), 0);
   const waits: number[] = [];
   for (let i = 0; i < 8; i++) {
-    const waitMs = logins.try('root', '10.0.0.1');
+    const waitMs = logins.attempt('root', '10.0.0.1');
     waits.push(waitMs / 1_000);
     logins.nowMs += waitMs;
-    assert.is(logins.guesses('root', '10.0.0.1'), 1);
+    assert.is(logins.countAllowedGuesses('root', '10.0.0.1'), 1);
   }
   assert.equal(waits, [5, 10, 20, 40, 80, 160, 300, 300]);
 });
@@ -129,26 +130,26 @@ test('after ten wrong passwords a user name waits at that address, longer each t
 test('ten failures within a few seconds are as many as ten at once', () => {
   const logins = new Logins();
   for (let i = 0; i < 10; i++) {
-    assert.is(logins.try('ann', 'a'), 0);
+    assert.is(logins.attempt('ann', 'a'), 0);
     logins.nowMs += 500;
   }
-  assert.ok(logins.try('ann', 'a') > 0);
+  assert.ok(logins.attempt('ann', 'a') > 0);
 });
 
 test('a success forgets the failures of its pair; so does time', () => {
   const logins = new Logins();
-  assert.is(logins.guesses('ann', 'a'), 10);
+  assert.is(logins.countAllowedGuesses('ann', 'a'), 10);
   logins.nowMs += 5_000;
-  assert.is(logins.try('ann', 'a', true), 0);
-  assert.is(logins.guesses('ann', 'a'), 10);
+  assert.is(logins.attempt('ann', 'a', true), 0);
+  assert.is(logins.countAllowedGuesses('ann', 'a'), 10);
   logins.nowMs += 16 * MINUTE;
-  assert.is(logins.guesses('ann', 'a'), 10);
+  assert.is(logins.countAllowedGuesses('ann', 'a'), 10);
 });
 
 test('a program that tries a wrong password now and then does not wait', () => {
   const logins = new Logins();
   for (let i = 0; i < 100; i++) {
-    assert.is(logins.try('ann', 'a'), 0);
+    assert.is(logins.attempt('ann', 'a'), 0);
     logins.nowMs += 10_000;
   }
 });
@@ -158,7 +159,7 @@ test('past the limit one login is tried at a time, and those that were under way
   const calls = Array.from({ length: 50 }, () => logins.call('ann', 'a'));
   for (const call of calls) assert.is(logins.begin(call), 0, 'nothing has failed yet');
   for (const call of calls) logins.end(call, 'AUTH_FAILED');
-  assert.is(logins.try('ann', 'a'), 5_000);
+  assert.is(logins.attempt('ann', 'a'), 5_000);
   logins.nowMs += 5_000;
   const [first, second] = [logins.call('ann', 'a'), logins.call('ann', 'a')];
   assert.is(logins.begin(first), 0);
@@ -169,19 +170,19 @@ test('past the limit one login is tried at a time, and those that were under way
 
 test('an address that tries many names is refused, but not those who have logged in from there', () => {
   const logins = new Logins();
-  assert.is(logins.try('ann', 'a', true), 0);
+  assert.is(logins.attempt('ann', 'a', true), 0);
   let tried = 0;
-  while (logins.try(`user-${tried}`, 'a') === 0) tried++;
+  while (logins.attempt(`user-${tried}`, 'a') === 0) tried++;
   assert.is(tried, 100);
-  assert.is(logins.try('ann', 'a', true), 0);
-  assert.ok(logins.try('bob', 'a', true) > 0);
-  assert.is(logins.try('bob', 'b', true), 0);
+  assert.is(logins.attempt('ann', 'a', true), 0);
+  assert.ok(logins.attempt('bob', 'a', true) > 0);
+  assert.is(logins.attempt('bob', 'b', true), 0);
 });
 
 test('names of any length are counted, and without an address or a limit nobody is refused', () => {
-  assert.is(new Logins().guesses('x'.repeat(1_000_000), 'a'), 10);
-  assert.is(new Logins().guesses('root', undefined), 1_000);
-  assert.is(new Logins(0, 0).guesses('root', 'a'), 1_000);
+  assert.is(new Logins().countAllowedGuesses('x'.repeat(1_000_000), 'a'), 10);
+  assert.is(new Logins().countAllowedGuesses('root', undefined), 1_000);
+  assert.is(new Logins(0, 0).countAllowedGuesses('root', 'a'), 1_000);
 });
 
 test.run();

@@ -20,14 +20,14 @@ import { test } from '../suite.ts';
 const SECRET = 'hunter2';
 const SERVERS = `nats://ann:${SECRET}@10.0.0.1:4222,nats://10.0.0.2`;
 
-const marked = knownSettings().flatMap(({ section, name }) => {
+const secretSettings = knownSettings().flatMap(({ section, name }) => {
   const secrecy = secrecyOf(
     Object.entries(SECTIONS[section as keyof typeof SECTIONS].shape).find(([one]) => one === name)?.[1],
   );
   return secrecy === undefined ? [] : [{ section, name, value: secrecy === 'value' ? SECRET : SERVERS }];
 });
 
-function refusal(input: unknown): string {
+function configError(input: unknown): string {
   try {
     parseConfig(input);
   } catch (error) {
@@ -39,7 +39,7 @@ function refusal(input: unknown): string {
 }
 
 test('settings that are called passwords or secrets, or have a file beside them, are marked as secrets', () => {
-  const names = marked.map(({ section, name }) => `${section}.${name}`);
+  const names = secretSettings.map(({ section, name }) => `${section}.${name}`);
   for (const name of ['nats.servers', 'nats.password', 'nats.token']) assert.ok(names.includes(name), name);
   const all = knownSettings().map(({ section, name }) => `${section}.${name}`);
   for (const name of all)
@@ -48,7 +48,7 @@ test('settings that are called passwords or secrets, or have a file beside them,
 });
 
 test('no secret is printed with the settings in force, wherever it was given', () => {
-  for (const { section, name, value } of marked) {
+  for (const { section, name, value } of secretSettings) {
     // `jwks` rejects URLs that contain a password. The next test covers that error.
     if (name === 'jwks') continue;
     const file = { settings: { [section]: { [name]: value } }, locationOf: () => 'kvorum.yaml' };
@@ -62,11 +62,11 @@ test('no secret is printed with the settings in force, wherever it was given', (
 });
 
 test('no error repeats a secret, whatever is wrong with it', () => {
-  for (const { section, name, value } of marked)
+  for (const { section, name, value } of secretSettings)
     for (const wrong of [[value], { value }, '']) {
       // The invalid `cluster` setting forces an error even if the secret is an empty string.
       const input = { [section]: { [name]: wrong, cluster: 'a b' } };
-      assert.not.match(refusal(input), SECRET);
+      assert.not.match(configError(input), SECRET);
     }
   for (const input of [
     { nats: SECRET },
@@ -74,15 +74,15 @@ test('no error repeats a secret, whatever is wrong with it', () => {
     SECRET,
     [{ nats: { token: SECRET } }],
   ])
-    assert.not.match(refusal(input), SECRET);
+    assert.not.match(configError(input), SECRET);
   const advertised = { door: { clientListen: `https://ann:${SECRET}@host` } };
-  assert.match(refusal(advertised), 'https://***@host');
-  assert.not.match(refusal(advertised), SECRET);
+  assert.match(configError(advertised), 'https://***@host');
+  assert.not.match(configError(advertised), SECRET);
 });
 
 test('a secret is set once: in the settings or in a file', () => {
   assert.match(
-    refusal({ nats: { password: SECRET, passwordFile: '/run/p' } }),
+    configError({ nats: { password: SECRET, passwordFile: '/run/p' } }),
     'nats.password and nats.passwordFile are both set',
   );
   assert.is(parseConfig({ nats: { tokenFile: '/run/t' } }).nats.tokenFile, '/run/t');

@@ -17,7 +17,7 @@ import { test } from '../suite.ts';
 const ROUNDS = 6;
 const USERS = ['ann1', 'ann2', 'ann3'];
 
-interface Seen {
+interface Observations {
   /** Revision intervals in which the user had no permission. */
   readonly denied: [number, number][];
   readonly written: number[];
@@ -31,7 +31,7 @@ interface Seen {
  * Retries a call that a fault interrupted. `done` is the error code which means that an earlier attempt
  * succeeded.
  */
-async function insist<T>(
+async function retryUntilDone<T>(
   world: World,
   done: string | undefined,
   run: () => Promise<T>,
@@ -50,19 +50,19 @@ async function insist<T>(
 
 async function setUp(world: World): Promise<void> {
   const { auth } = world.client('first').store;
-  await insist(world, 'USER_EXISTS', () => auth.addUser('root', 'r'));
-  await insist(world, undefined, () => auth.grantRole('root', 'root'));
-  await insist(world, 'USER_EXISTS', () => auth.addUser('ann', 'a'));
-  await insist(world, 'ROLE_EXISTS', () => auth.addRole('app'));
-  await insist(world, undefined, () => auth.grantRole('ann', 'app'));
-  await insist(world, undefined, () => auth.grant('app', 'readwrite', { prefix: 'a/' }));
+  await retryUntilDone(world, 'USER_EXISTS', () => auth.addUser('root', 'r'));
+  await retryUntilDone(world, undefined, () => auth.grantRole('root', 'root'));
+  await retryUntilDone(world, 'USER_EXISTS', () => auth.addUser('ann', 'a'));
+  await retryUntilDone(world, 'ROLE_EXISTS', () => auth.addRole('app'));
+  await retryUntilDone(world, undefined, () => auth.grantRole('ann', 'app'));
+  await retryUntilDone(world, undefined, () => auth.grant('app', 'readwrite', { prefix: 'a/' }));
   // Once authentication is enabled, a retry by this anonymous client fails with USER_EMPTY.
-  await insist(world, 'USER_EMPTY', () => auth.enable());
+  await retryUntilDone(world, 'USER_EMPTY', () => auth.enable());
 }
 
 class Scenario {
-  readonly seen: Seen = { denied: [], written: [], watched: [], readsDenied: 0, refusals: 0 };
-  private going = true;
+  readonly seen: Observations = { denied: [], written: [], watched: [], readsDenied: 0, refusals: 0 };
+  private running = true;
   /** Odd while the user's permission is revoked. */
   private epoch = 0;
   private readonly world: World;
@@ -79,30 +79,30 @@ class Scenario {
       ...users.map((client) => this.write(client)),
       this.read(users[0] as SimClient),
       this.watch(users[1] as SimClient),
-      this.disturb(),
+      this.injectFaults(),
     ];
-    for (let round = 0; round < ROUNDS; round++) await this.takeAndGive(root);
-    this.going = false;
+    for (let round = 0; round < ROUNDS; round++) await this.revokeAndGrant(root);
+    this.running = false;
     world.heal();
     await Promise.all(work);
   }
 
-  private async takeAndGive({ store }: SimClient): Promise<void> {
+  private async revokeAndGrant({ store }: SimClient): Promise<void> {
     const { world } = this;
     const random = world.random.fork(`round ${this.epoch}`);
     await world.sleep(random.between(50, 400));
-    await insist(world, 'PERMISSION_NOT_GRANTED', () => store.auth.revoke('app', { prefix: 'a/' }));
+    await retryUntilDone(world, 'PERMISSION_NOT_GRANTED', () => store.auth.revoke('app', { prefix: 'a/' }));
     this.epoch++;
-    const from = await insist(world, undefined, () => store.put('a/mark', 'taken'));
+    const from = await retryUntilDone(world, undefined, () => store.put('a/mark', 'taken'));
     await world.sleep(random.between(50, 400));
-    const to = await insist(world, undefined, () => store.put('a/mark', 'given'));
+    const to = await retryUntilDone(world, undefined, () => store.put('a/mark', 'given'));
     this.epoch++;
     if (from !== undefined && to !== undefined) this.seen.denied.push([from.revision, to.revision]);
-    await insist(world, undefined, () => store.auth.grant('app', 'readwrite', { prefix: 'a/' }));
+    await retryUntilDone(world, undefined, () => store.auth.grant('app', 'readwrite', { prefix: 'a/' }));
   }
 
   private async write({ name, store, process }: SimClient): Promise<void> {
-    for (let i = 0; this.going; i++) {
+    for (let i = 0; this.running; i++) {
       try {
         const { revision } = await store.put(`a/${name}`, `${i}`, { timeoutMs: 2_000 });
         this.seen.written.push(revision);
@@ -115,7 +115,7 @@ class Scenario {
   }
 
   private async read({ store, process }: SimClient): Promise<void> {
-    while (this.going) {
+    while (this.running) {
       const epoch = this.epoch;
       try {
         await store.get('a/mark', { timeoutMs: 2_000 });
@@ -128,10 +128,10 @@ class Scenario {
   }
 
   private async watch({ store, process }: SimClient): Promise<void> {
-    while (this.going) {
+    while (this.running) {
       const abort = new AbortController();
       const timer = this.world.ports.timers.every(100, () => {
-        if (!this.going) abort.abort();
+        if (!this.running) abort.abort();
       });
       const epoch = this.epoch;
       try {
@@ -156,7 +156,7 @@ class Scenario {
    * Restricts the users to one node and delays replication to it, so that the node still sees revoked
    * permissions.
    */
-  private askOnly(id: number): void {
+  private pinToLaggingNode(id: number): void {
     const { world } = this;
     for (const other of world.nodes.keys()) {
       if (other === id) continue;
@@ -168,15 +168,15 @@ class Scenario {
     }
   }
 
-  private async disturb(): Promise<void> {
+  private async injectFaults(): Promise<void> {
     const { world } = this;
     const random = world.random.fork('faults');
-    while (this.going) {
+    while (this.running) {
       await world.sleep(random.between(100, 500));
       const id = random.int(1, 3);
       const kind = random.int(0, 2);
       if (kind === 0) {
-        this.askOnly(id);
+        this.pinToLaggingNode(id);
         await world.sleep(random.between(400, 1_500));
         world.heal();
       } else if (kind === 1) {
@@ -195,7 +195,7 @@ class Scenario {
   }
 }
 
-async function scenario(seed: number): Promise<Seen> {
+async function scenario(seed: number): Promise<Observations> {
   const world = new World({ seed, nodes: 3 });
   try {
     return await world.run(async () => {
@@ -211,7 +211,7 @@ async function scenario(seed: number): Promise<Seen> {
 }
 
 /** Returns the write or event revisions that fall in an interval without permission. */
-function violations({ denied }: Seen, revisions: readonly number[]): number[] {
+function violations({ denied }: Observations, revisions: readonly number[]): number[] {
   return revisions.filter((revision) => denied.some(([from, to]) => revision > from && revision < to));
 }
 

@@ -8,12 +8,12 @@ import { type BrokerLimits, MessageBroker } from '../../src/sim/machines/message
 export class BrokerLab {
   readonly scheduler = new Scheduler();
   readonly random: SeededRandom;
-  readonly #test: SimProcess;
-  #made = 0;
+  readonly #testProcess: SimProcess;
+  #forkCount = 0;
 
   constructor(seed: number) {
     this.random = new SeededRandom(seed);
-    this.#test = this.process('test');
+    this.#testProcess = this.process('test');
   }
 
   broker(limits: BrokerLimits): MessageBroker {
@@ -26,10 +26,10 @@ export class BrokerLab {
   }
 
   sleep(ms: number): Promise<void> {
-    return this.#test.sleep(ms);
+    return this.#testProcess.sleep(ms);
   }
 
   #nextRandom(): SeededRandom {
-    return this.random.fork(String(++this.#made));
+    return this.random.fork(String(++this.#forkCount));
   }
 }

@@ -31,7 +31,7 @@ const put = (name: string, value: string, ttlMs = 0) =>
     ignoreLease: false,
   }) as const;
 
-const told = (command: Command): string => describeCommand(encodeCommand(command));
+const commandText = (command: Command): string => describeCommand(encodeCommand(command));
 
 const record = (name: string, value: string): StoredRecord => ({
   key: key(name),
@@ -46,15 +46,15 @@ const record = (name: string, value: string): StoredRecord => ({
 });
 
 test('commands', () => {
-  assert.is(told({ type: 'write', id, operation: put('a', '1') }), 'put "a" = "1"');
-  assert.is(told({ type: 'write', id, operation: put('a', '1', 50) }), 'put "a" = "1" for 50 ms');
+  assert.is(commandText({ type: 'write', id, operation: put('a', '1') }), 'put "a" = "1"');
+  assert.is(commandText({ type: 'write', id, operation: put('a', '1', 50) }), 'put "a" = "1" for 50 ms');
   assert.is(
-    told({ type: 'write', id, operation: { type: 'touch', key: key('a'), ttlMs: 9 } }),
+    commandText({ type: 'write', id, operation: { type: 'touch', key: key('a'), ttlMs: 9 } }),
     'touch "a" for 9 ms',
   );
   const all: Operation = { type: 'delete', key: key('a'), end: key('b'), prevKv: false };
-  assert.is(told({ type: 'write', id, operation: all }), 'delete "a" to "b"');
-  assert.is(told({ type: 'openSession' }), 'openSession');
+  assert.is(commandText({ type: 'write', id, operation: all }), 'delete "a" to "b"');
+  assert.is(commandText({ type: 'openSession' }), 'openSession');
   const compare = {
     target: 'value',
     result: '=',
@@ -74,17 +74,17 @@ test('commands', () => {
     number: 3,
   } as const;
   assert.is(
-    told({ type: 'txn', id, compares: [compare, version], success: [put('a', '2')], failure: [all] }),
+    commandText({ type: 'txn', id, compares: [compare, version], success: [put('a', '2')], failure: [all] }),
     'txn if value of "a" = "1", version of "a" > 3: put "a" = "2", else delete "a" to "b"',
   );
-  assert.is(told({ type: 'txn', id, compares: [], success: [], failure: [] }), 'txn: nothing');
+  assert.is(commandText({ type: 'txn', id, compares: [], success: [], failure: [] }), 'txn: nothing');
 });
 
 test('what is long or many is cut short', () => {
-  const long = told({ type: 'write', id, operation: put('a', 'x'.repeat(5_000)) });
+  const long = commandText({ type: 'write', id, operation: put('a', 'x'.repeat(5_000)) });
   assert.is(long, `put "a" = "${'x'.repeat(24)}"… (5000 bytes)`);
   const puts = Array.from({ length: 20 }, (_, i) => put(`k${i}`, 'v'));
-  const many = told({ type: 'txn', id, compares: [], success: puts, failure: [] });
+  const many = commandText({ type: 'txn', id, compares: [], success: puts, failure: [] });
   assert.match(many, /put "k7" = "v", and 12 more$/);
 });
 

@@ -29,7 +29,7 @@ function problems(changed: Partial<ContentionRecord>): string[] {
  * Returns two holders of the same lock, where the second queued before the first acquired it and then had to
  * wait.
  */
-function overlapping(): { front: (typeof holds)[number]; behind: (typeof holds)[number] } {
+function overlappingHolds(): { front: (typeof holds)[number]; behind: (typeof holds)[number] } {
   for (const front of holds) {
     const behind = holds.find(
       ({ line, fence, askedMs, toldMs }) =>
@@ -56,7 +56,7 @@ test('a right store passes, and all of it is used', () => {
 });
 
 test('a lock that two have, and one that is given out of line, are seen', () => {
-  const { front, behind } = overlapping();
+  const { front, behind } = overlappingHolds();
   const atOnce = holds.map((hold) => (hold === behind ? { ...hold, toldMs: front.toldMs + 1 } : hold));
   const found = problems({ holds: atOnce });
   assert.ok(

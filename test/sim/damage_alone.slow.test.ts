@@ -13,7 +13,7 @@ import { test } from '../suite.ts';
 const KEYS = 40;
 const SEEDS = Number(process.env['KVORUM_DAMAGE_SEEDS'] ?? 16);
 
-function drawDamage(random: SeededRandom): DamageStep {
+function randomDamage(random: SeededRandom): DamageStep {
   const common = {
     id: 0,
     atMs: 0,
@@ -59,7 +59,7 @@ async function outcomeOf(seed: number): Promise<string> {
       written.set(key, value);
     }
     world.crash(1, 'all');
-    const what = await damageDisk(world.disk(1).memory, world.node(1).path, drawDamage(random));
+    const what = await damageDisk(world.disk(1).memory, world.node(1).path, randomDamage(random));
     if (what === undefined) return 'nothing to damage';
     try {
       await world.startNode(1);

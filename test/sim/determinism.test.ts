@@ -3,28 +3,28 @@ import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { hashOfLife } from './life.ts';
+import { scenarioHash } from './life.ts';
 
-const LIFE = fileURLToPath(new URL('./life.js', import.meta.url));
+const SCENARIO_SCRIPT = fileURLToPath(new URL('./life.js', import.meta.url));
 
 /** Computes the trace hashes of the seeds in a child process. */
-function elsewhere(seeds: readonly number[]): string[] {
-  return execFileSync(process.execPath, [LIFE, ...seeds.map(String)], { encoding: 'utf8' })
+function hashesInChildProcess(seeds: readonly number[]): string[] {
+  return execFileSync(process.execPath, [SCENARIO_SCRIPT, ...seeds.map(String)], { encoding: 'utf8' })
     .trim()
     .split('\n');
 }
 
 test('the same seed gives the same trace in one process, whatever ran in between, and in another', async () => {
-  const first = await hashOfLife(1);
-  const other = await hashOfLife(2);
+  const first = await scenarioHash(1);
+  const other = await scenarioHash(2);
   assert.is.not(first, other, 'another seed is another run');
-  assert.is(await hashOfLife(1), first);
-  assert.is(await hashOfLife(2), other);
-  assert.equal(elsewhere([2, 1]), [other, first]);
+  assert.is(await scenarioHash(1), first);
+  assert.is(await scenarioHash(2), other);
+  assert.equal(hashesInChildProcess([2, 1]), [other, first]);
 });
 
 test('recording changes nothing', async () => {
-  assert.is(await hashOfLife(3, { record: true }), await hashOfLife(3));
+  assert.is(await scenarioHash(3, { record: true }), await scenarioHash(3));
 });
 
 test.run();

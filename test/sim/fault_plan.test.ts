@@ -16,7 +16,7 @@ import {
 } from '../../src/sim/faults/fault_plan.ts';
 import { test } from '../suite.ts';
 
-const draw = (seed: number, nodes = 3, kinds?: readonly FaultKind[], broker = false) =>
+const randomPlan = (seed: number, nodes = 3, kinds?: readonly FaultKind[], broker = false) =>
   drawFaultPlan({
     broker,
     nodes,
@@ -26,14 +26,14 @@ const draw = (seed: number, nodes = 3, kinds?: readonly FaultKind[], broker = fa
   });
 
 test('a seed always draws the same plan, and another one another', () => {
-  for (let seed = 1; seed <= 50; seed++) assert.equal(draw(seed), draw(seed));
-  const plans = new Set(Array.from({ length: 50 }, (_, seed) => JSON.stringify(draw(seed))));
+  for (let seed = 1; seed <= 50; seed++) assert.equal(randomPlan(seed), randomPlan(seed));
+  const plans = new Set(Array.from({ length: 50 }, (_, seed) => JSON.stringify(randomPlan(seed))));
   assert.ok(plans.size > 40, `${plans.size} plans of 50 seeds`);
 });
 
 test('every plan is valid, goes through its text and back, and has its steps in order', () => {
   for (let seed = 1; seed <= 300; seed++) {
-    const plan = draw(seed, [1, 2, 3, 5, 7][seed % 5]);
+    const plan = randomPlan(seed, [1, 2, 3, 5, 7][seed % 5]);
     assert.equal(parseFaultPlan(formatFaultPlan(plan)), plan);
     plan.steps.forEach((step, i) => {
       assert.ok(i === 0 || plan.steps[i - 1]!.atMs <= step.atMs);
@@ -47,7 +47,7 @@ test('swarm: every kind is drawn, some plans are of one kind, some of many, some
   const kinds = new Set<string>();
   const sizes = new Map<number, number>();
   for (let seed = 1; seed <= 400; seed++) {
-    const own = new Set(draw(seed, 5, undefined, true).steps.map(({ kind }) => kind));
+    const own = new Set(randomPlan(seed, 5, undefined, true).steps.map(({ kind }) => kind));
     for (const kind of own) kinds.add(kind);
     sizes.set(own.size, (sizes.get(own.size) ?? 0) + 1);
   }
@@ -62,34 +62,35 @@ test('swarm: every kind is drawn, some plans are of one kind, some of many, some
 
 test('a node alone is not told to fall out with others, and its disk is not damaged', () => {
   for (let seed = 1; seed <= 200; seed++)
-    for (const { kind } of draw(seed, 1).steps)
+    for (const { kind } of randomPlan(seed, 1).steps)
       assert.not(['partition', 'drop', 'bitRot', 'lostTree', 'removeMember'].includes(kind), kind);
 });
 
 test('a broker fails only where there is one', () => {
   for (let seed = 1; seed <= 200; seed++)
-    for (const { kind } of draw(seed).steps) assert.not(BROKER_KINDS.includes(kind), kind);
+    for (const { kind } of randomPlan(seed).steps) assert.not(BROKER_KINDS.includes(kind), kind);
 });
 
 test('a node alone has no plan of kinds that need others', () => {
-  for (let seed = 0; seed < 20; seed++) assert.equal(draw(seed, 1, ['partition', 'leaderChurn']).steps, []);
+  for (let seed = 0; seed < 20; seed++)
+    assert.equal(randomPlan(seed, 1, ['partition', 'leaderChurn']).steps, []);
 });
 
 test('a plan of given kinds has no others', () => {
-  const plan = draw(7, 3, ['crash']);
+  const plan = randomPlan(7, 3, ['crash']);
   assert.ok(plan.steps.every(({ kind }) => kind === 'crash'));
 });
 
 test('most plans of given kinds are of all of them, some of a part', () => {
   const sizes = [0, 0, 0, 0];
   for (let seed = 1; seed <= 200; seed++)
-    sizes[new Set(draw(seed, 3, ['crash', 'drop', 'stop']).steps.map(({ kind }) => kind)).size]!++;
+    sizes[new Set(randomPlan(seed, 3, ['crash', 'drop', 'stop']).steps.map(({ kind }) => kind)).size]!++;
   assert.ok(sizes[3]! > 80, `all of them: ${sizes[3]}`);
   assert.ok(sizes[1]! > 10, `a single one: ${sizes[1]}`);
 });
 
 test('steps can be left out one by one', () => {
-  const plan = draw(3);
+  const plan = randomPlan(3);
   const [first, second] = plan.steps;
   const rest = withoutSteps(plan, new Set([first!.id]));
   assert.is(rest.steps.length, plan.steps.length - 1);

@@ -6,7 +6,7 @@ import type { BrokerLimits } from '../../src/sim/machines/message_broker.ts';
 import { World } from '../../src/sim/world.ts';
 
 /** A fault step without its id and start time. */
-export type Shape = FaultStep extends infer Step
+export type FaultSpec = FaultStep extends infer Step
   ? Step extends FaultStep
     ? Omit<Step, 'id' | 'atMs'>
     : never
@@ -17,7 +17,7 @@ export interface Scene {
   readonly hazards: Hazards;
   /** Returns the notes and faults recorded in the timeline so far. */
   told(): string;
-  begin(...steps: Shape[]): Promise<void>;
+  begin(...steps: FaultSpec[]): Promise<void>;
 }
 
 /** Runs `play` on a simulated cluster of `nodes` nodes. Every invariant must hold throughout. */

@@ -6,9 +6,9 @@ import { HEALTHY } from '../../src/sim/machines/node_network.ts';
 import type { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 import { runFaults } from './fault_run.ts';
-import { type Shape, scene } from './fault_scene.ts';
+import { type FaultSpec, scene } from './fault_scene.ts';
 
-const blocked = (world: World): string[] => {
+const blockedLinks = (world: World): string[] => {
   const ids = [...world.nodes.keys()];
   return ids.flatMap((a) =>
     ids.filter((b) => a !== b && world.network.fault(a, b).blocked === true).map((b) => `${a}>${b}`),
@@ -18,19 +18,19 @@ const blocked = (world: World): string[] => {
 test('partitions: groups, one way, a bridge, a single link; each ends by itself', () =>
   scene(3, async ({ world, begin }) => {
     await begin({ kind: 'partition', durationMs: 50, minority: [1] });
-    assert.equal(blocked(world), ['1>2', '1>3', '2>1', '3>1']);
+    assert.equal(blockedLinks(world), ['1>2', '1>3', '2>1', '3>1']);
     await world.sleep(60);
     await begin({ kind: 'oneWay', durationMs: 50, node: 2, direction: 'in' });
-    assert.equal(blocked(world), ['1>2', '3>2']);
+    assert.equal(blockedLinks(world), ['1>2', '3>2']);
     await world.sleep(60);
     await begin({ kind: 'bridge', durationMs: 50, node: 3 });
-    assert.equal(blocked(world), ['1>2', '2>1']);
+    assert.equal(blockedLinks(world), ['1>2', '2>1']);
     await begin({ kind: 'cutLink', durationMs: 200, node: 3, to: 1 });
-    assert.equal(blocked(world), ['1>2', '1>3', '2>1', '3>1']);
+    assert.equal(blockedLinks(world), ['1>2', '1>3', '2>1', '3>1']);
     await world.sleep(60);
-    assert.equal(blocked(world), ['1>3', '3>1'], 'effects end one by one');
+    assert.equal(blockedLinks(world), ['1>3', '3>1'], 'effects end one by one');
     await world.sleep(200);
-    assert.equal(blocked(world), []);
+    assert.equal(blockedLinks(world), []);
   }));
 
 test('one leader after the other is cut off, and all are back in the end', () =>
@@ -39,13 +39,13 @@ test('one leader after the other is cut off, and all are back in the end', () =>
     await begin({ kind: 'leaderChurn', durationMs: 4_000, cutMs: 1_000, gapMs: 200 });
     const others = [1, 2, 3].filter((id) => id !== first);
     assert.equal(
-      blocked(world),
+      blockedLinks(world),
       [...others.map((id) => `${first}>${id}`), ...others.map((id) => `${id}>${first}`)].sort(),
     );
     await world.sleep(1_100);
-    assert.equal(blocked(world), []);
+    assert.equal(blockedLinks(world), []);
     await world.sleep(3_000);
-    assert.equal(blocked(world), []);
+    assert.equal(blockedLinks(world), []);
     assert.ok(told().split('the leader is cut off').length > 3);
     await world.until(() => world.leader() !== undefined, 'a leader');
   }));
@@ -190,7 +190,7 @@ test('a full disk, short writes, a slow and a stuck disk', () =>
     assert.is(await write(1_000), 'ok');
   }));
 
-const damages: Shape[] = [
+const damages: FaultSpec[] = [
   { kind: 'bitRot', durationMs: 50, node: 2, area: 'log', file: 0, place: 0.3, mask: 4 },
   {
     kind: 'misdirectedWrite',

@@ -14,11 +14,11 @@ import {
 import { encodeMessage } from '../../src/wire/raft_codec.ts';
 import { test } from '../suite.ts';
 
-function joined(parts: readonly Uint8Array[]): Uint8Array {
+function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(parts));
 }
 
-const ends = { from: 1, to: 2, term: 4 };
+const envelope = { from: 1, to: 2, term: 4 };
 const data = new Uint8Array(3);
 const snapshot = {
   index: 90,
@@ -27,22 +27,22 @@ const snapshot = {
   sizeBytes: 50,
 };
 
-const WORDS: readonly (readonly [Message, string, string])[] = [
+const EXPECTED_TEXTS: readonly (readonly [Message, string, string])[] = [
   [
-    { ...ends, type: 'preVoteRequest', lastIndex: 7, lastTerm: 3 },
+    { ...envelope, type: 'preVoteRequest', lastIndex: 7, lastTerm: 3 },
     'vote',
     'pre-vote for term 4? log ends at 7 (term 3)',
   ],
-  [{ ...ends, type: 'preVoteResponse', granted: true }, 'vote', 'pre-vote granted, term 4'],
+  [{ ...envelope, type: 'preVoteResponse', granted: true }, 'vote', 'pre-vote granted, term 4'],
   [
-    { ...ends, type: 'voteRequest', lastIndex: 7, lastTerm: 3, transfer: true },
+    { ...envelope, type: 'voteRequest', lastIndex: 7, lastTerm: 3, transfer: true },
     'vote',
     'vote in term 4? log ends at 7 (term 3) (leadership handed over)',
   ],
-  [{ ...ends, type: 'voteResponse', granted: false }, 'vote', 'vote refused, term 4'],
+  [{ ...envelope, type: 'voteResponse', granted: false }, 'vote', 'vote refused, term 4'],
   [
     {
-      ...ends,
+      ...envelope,
       type: 'appendRequest',
       prevIndex: 7,
       prevTerm: 3,
@@ -56,44 +56,48 @@ const WORDS: readonly (readonly [Message, string, string])[] = [
     'append 8..9 after 7 (term 3), commit 6, term 4',
   ],
   [
-    { ...ends, type: 'appendRequest', prevIndex: 7, prevTerm: 3, commit: 6, entries: [] },
+    { ...envelope, type: 'appendRequest', prevIndex: 7, prevTerm: 3, commit: 6, entries: [] },
     'append',
     'append nothing after 7 (term 3), commit 6, term 4',
   ],
   [
-    { ...ends, type: 'appendResponse', rejected: false, index: 9, hintIndex: 0, hintTerm: 0 },
+    { ...envelope, type: 'appendResponse', rejected: false, index: 9, hintIndex: 0, hintTerm: 0 },
     'append',
     'appended up to 9, term 4',
   ],
   [
-    { ...ends, type: 'appendResponse', rejected: true, index: 9, hintIndex: 5, hintTerm: 2 },
+    { ...envelope, type: 'appendResponse', rejected: true, index: 9, hintIndex: 5, hintTerm: 2 },
     'append',
     'append refused after 9, try 5 (term 2), term 4',
   ],
-  [{ ...ends, type: 'heartbeatRequest', commit: 6, readRound: 0 }, 'heartbeat', 'heartbeat term 4, commit 6'],
   [
-    { ...ends, type: 'heartbeatResponse', readRound: 3 },
+    { ...envelope, type: 'heartbeatRequest', commit: 6, readRound: 0 },
+    'heartbeat',
+    'heartbeat term 4, commit 6',
+  ],
+  [
+    { ...envelope, type: 'heartbeatResponse', readRound: 3 },
     'heartbeat',
     'heartbeat answer term 4, read round 3',
   ],
-  [{ ...ends, type: 'readIndexRequest', context: 5 }, 'read', 'read index? (5) term 4'],
-  [{ ...ends, type: 'readIndexResponse', context: 5, index: 0 }, 'read', 'read index unknown (5) term 4'],
+  [{ ...envelope, type: 'readIndexRequest', context: 5 }, 'read', 'read index? (5) term 4'],
+  [{ ...envelope, type: 'readIndexResponse', context: 5, index: 0 }, 'read', 'read index unknown (5) term 4'],
   [
-    { ...ends, type: 'snapshotChunkRequest', snapshot, offset: 10, data },
+    { ...envelope, type: 'snapshotChunkRequest', snapshot, offset: 10, data },
     'snapshot',
     'snapshot up to 90: bytes 10..13 of 50, term 4',
   ],
   [
-    { ...ends, type: 'snapshotChunkResponse', snapshotIndex: 90, nextOffset: 13 },
+    { ...envelope, type: 'snapshotChunkResponse', snapshotIndex: 90, nextOffset: 13 },
     'snapshot',
     'snapshot up to 90: want bytes from 13, term 4',
   ],
-  [{ ...ends, type: 'timeoutNowRequest' }, 'vote', 'elect yourself now, term 4'],
+  [{ ...envelope, type: 'timeoutNowRequest' }, 'vote', 'elect yourself now, term 4'],
 ];
 
 test('Raft messages tell their kind, term, indexes and entries', () => {
-  for (const [message, kind, words] of WORDS) {
-    const text = describeFrame(joined([RAFT_PREFIX, ...encodeMessage(message)]));
+  for (const [message, kind, words] of EXPECTED_TEXTS) {
+    const text = describeFrame(concatBytes([RAFT_PREFIX, ...encodeMessage(message)]));
     assert.is(text, words);
     assert.is(messageKindOf(text), kind);
   }
@@ -101,10 +105,13 @@ test('Raft messages tell their kind, term, indexes and entries', () => {
 
 test('requests between nodes tell what is asked and answered', () => {
   const request = { id: 5, operation: PEER_WRITE, timeoutMs: 10, body: data } as const;
-  assert.is(describeFrame(joined(encodeRequest(request))), 'rpc 5: write, 3 bytes');
-  assert.is(describeFrame(joined(encodeResponse({ id: 5, ok: true, body: data }))), 'rpc 5: answer, 3 bytes');
+  assert.is(describeFrame(concatBytes(encodeRequest(request))), 'rpc 5: write, 3 bytes');
+  assert.is(
+    describeFrame(concatBytes(encodeResponse({ id: 5, ok: true, body: data }))),
+    'rpc 5: answer, 3 bytes',
+  );
   const error = new KvError('NOT_LEADER', 'ask another');
-  const refused = describeFrame(joined(encodeResponse({ id: 5, ok: false, error })));
+  const refused = describeFrame(concatBytes(encodeResponse({ id: 5, ok: false, error })));
   assert.is(refused, 'rpc 5: NOT_LEADER');
   assert.is(messageKindOf(refused), 'rpc');
   const introduced = describeFrame(encodeIntroduction('node-1:7000'));

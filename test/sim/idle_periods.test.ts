@@ -12,7 +12,7 @@ import { test } from '../suite.ts';
 const OPS = 200;
 
 /** Returns the virtual time that one client needs for all calls, if only idle periods take time. */
-function passed(totalMs: number, seed: number): { readonly ms: number; readonly inTheMiddle: number } {
+function elapsedTime(totalMs: number, seed: number): { readonly ms: number; readonly inTheMiddle: number } {
   const lulls = new IdlePeriods(totalMs, OPS, new SeededRandom(seed));
   const random = new SeededRandom(seed).fork('client');
   let nowMs = 1_000;
@@ -31,7 +31,7 @@ function passed(totalMs: number, seed: number): { readonly ms: number; readonly 
 test('all lulls come, whatever happens in them', () => {
   let inTheMiddle = 0;
   for (let seed = 1; seed <= 50; seed++) {
-    const run = passed(60_000, seed);
+    const run = elapsedTime(60_000, seed);
     assert.ok(Math.abs(run.ms - 60_000) < 1, `seed ${seed}: ${run.ms} ms`);
     inTheMiddle += run.inTheMiddle;
   }
@@ -39,7 +39,7 @@ test('all lulls come, whatever happens in them', () => {
 });
 
 test('without lulls nobody is quiet', () => {
-  assert.is(passed(0, 1).ms, 0);
+  assert.is(elapsedTime(0, 1).ms, 0);
 });
 
 test('most runs are dense, and some take minutes', () => {

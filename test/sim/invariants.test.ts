@@ -23,7 +23,7 @@ import { RAFT_PREFIX } from '../../src/wire/peer_codec.ts';
 import { encodeMessage } from '../../src/wire/raft_codec.ts';
 import { test } from '../suite.ts';
 
-function witness(): { report: Report; take(): string[] } {
+function violationRecorder(): { report: Report; take(): string[] } {
   let seen: string[] = [];
   return {
     report: (invariant, node, message) => {
@@ -39,7 +39,7 @@ function witness(): { report: Report; take(): string[] } {
 }
 
 test('election safety: two leaders of one term', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   const elections = new Elections(report);
   elections.leads(1, 3);
   elections.leads(1, 3);
@@ -51,7 +51,7 @@ test('election safety: two leaders of one term', () => {
 });
 
 test('a vote: given twice in a term, or in a term that is over', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   const elections = new Elections(report);
   elections.voted(1, 2, 5);
   elections.voted(1, 2, 5);
@@ -64,7 +64,7 @@ test('a vote: given twice in a term, or in a term that is over', () => {
 });
 
 test('term and vote on the disk: behind what was told to others', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   const elections = new Elections(report);
   elections.voted(1, 2, 5);
   elections.opened(1, { term: 5, vote: 2, commit: 0 });
@@ -89,7 +89,7 @@ const logOf = (terms: readonly number[], first = 1) => ({
   term: (index: number) => (index < first - 1 ? undefined : index === 0 ? 0 : terms[index - 1]),
 });
 
-function decidedThree(report: Report): CommittedLog {
+function logWithThreeCommits(report: Report): CommittedLog {
   const log = new CommittedLog(report);
   log.decided(1, 1, 1, 0, 111, 1);
   log.decided(1, 2, 1, 0, 222, 1);
@@ -98,8 +98,8 @@ function decidedThree(report: Report): CommittedLog {
 }
 
 test('state-machine safety: another entry at an index', () => {
-  const { report, take } = witness();
-  const log = decidedThree(report);
+  const { report, take } = violationRecorder();
+  const log = logWithThreeCommits(report);
   log.decided(2, 3, 2, 0, 333, 2);
   assert.equal(take(), []);
   assert.is(log.lastIndex, 3);
@@ -111,8 +111,8 @@ test('state-machine safety: another entry at an index', () => {
 });
 
 test('leader completeness: a leader whose log lacks what was decided before its term', () => {
-  const { report, take } = witness();
-  const log = decidedThree(report);
+  const { report, take } = violationRecorder();
+  const log = logWithThreeCommits(report);
   log.leaderElected(2, 3, logOf([1, 1, 2, 3]));
   log.leaderElected(2, 3, logOf([1, 1, 2, 3], 3));
   // Entry 3 was committed in term 2, so the leader of term 2 need not have it when elected.
@@ -124,7 +124,7 @@ test('leader completeness: a leader whose log lacks what was decided before its 
 });
 
 test('commit rule: a leader counts for entries of its own term only', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   checkCommit(1, 7, 3, 3, report);
   assert.equal(take(), []);
   checkCommit(1, 7, 2, 3, report);
@@ -133,7 +133,7 @@ test('commit rule: a leader counts for entries of its own term only', () => {
 });
 
 test('acknowledged entries stay as long as the leader does', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   const promised = { promisedIn: 0, promisedTo: 0 };
   checkAcknowledgedRetained(1, promised, 0, 2, report);
   recordAcknowledgement(promised, 2, 9);
@@ -149,8 +149,8 @@ test('acknowledged entries stay as long as the leader does', () => {
 });
 
 test('durability: a log that starts without what its node held', () => {
-  const { report, take } = witness();
-  const log = decidedThree(report);
+  const { report, take } = violationRecorder();
+  const log = logWithThreeCommits(report);
   log.opened(1, 3, 0, logOf([1, 1, 2]));
   log.opened(1, 2, 0, logOf([1, 1]));
   log.opened(1, 3, 3, logOf([], 4));
@@ -161,7 +161,7 @@ test('durability: a log that starts without what its node held', () => {
 });
 
 test('equal state at an equal index', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   const state = new AppliedState(report);
   const figures = { revision: 5, compactRevision: 1, timeMs: 100, sessions: 2 };
   state.at(1, 10, figures);
@@ -176,7 +176,7 @@ test('equal state at an equal index', () => {
 });
 
 test('within a life nothing goes back, and nothing is applied before it is decided', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   const now = { term: 2, commitIndex: 5, appliedIndex: 5, revision: 4, compactRevision: 1 };
   for (const name of ['term', 'commitIndex', 'appliedIndex', 'revision', 'compactRevision'] as const) {
     const life = new MonotonicityCheck(1, report);
@@ -191,7 +191,7 @@ test('within a life nothing goes back, and nothing is applied before it is decid
 });
 
 test('a queue beyond its bound', () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   checkQueues(2, [{ name: 'pending writes', bytes: 10, maxBytes: 10 }], report);
   assert.equal(take(), []);
   checkQueues(
@@ -265,7 +265,7 @@ function engineOf(records: readonly StoredRecord[], late: boolean): Engine {
 }
 
 test('stores that differ in one record', async () => {
-  const { report, take } = witness();
+  const { report, take } = violationRecorder();
   const rows = [record('a', 1), record('b', 2), record('c', 3)];
   const first = { id: 1, engine: engineOf(rows, false) };
   await compareStates([first, { id: 2, engine: engineOf([...rows], true) }], 3, report);

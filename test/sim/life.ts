@@ -9,7 +9,7 @@ import type { TraceEvent } from '../../src/sim/core/trace.ts';
 import { World } from '../../src/sim/world.ts';
 
 /** Awaits a call and ignores a `KvError`, which is expected during crashes and partitions. */
-async function tried(call: Promise<unknown>): Promise<void> {
+async function ignoreKvError(call: Promise<unknown>): Promise<void> {
   try {
     await call;
   } catch (error) {
@@ -17,7 +17,7 @@ async function tried(call: Promise<unknown>): Promise<void> {
   }
 }
 
-async function live(world: World): Promise<void> {
+async function runMixedScenario(world: World): Promise<void> {
   await world.start();
   const clients = ['client-1', 'client-2', 'client-3'].map((name) =>
     world.client(name, { timeoutMs: 2_000 }),
@@ -27,9 +27,9 @@ async function live(world: World): Promise<void> {
     for (let i = 0; i < 60; i++) {
       const key = `key-${random.int(0, 20)}`;
       const kind = random.int(0, 4);
-      if (kind === 0) await tried(store.get(key));
-      else if (kind === 1) await tried(store.delete(key));
-      else await tried(store.put(key, `${i}-${'x'.repeat(random.int(0, 2_000))}`));
+      if (kind === 0) await ignoreKvError(store.get(key));
+      else if (kind === 1) await ignoreKvError(store.delete(key));
+      else await ignoreKvError(store.put(key, `${i}-${'x'.repeat(random.int(0, 2_000))}`));
     }
   });
   await world.sleep(20);
@@ -39,7 +39,7 @@ async function live(world: World): Promise<void> {
   world.crash(follower.id, 'random');
   await world.sleep(300);
   world.setClock(1, { offsetMs: 5_000, rate: 1.01 });
-  await tried(world.startNode(follower.id));
+  await ignoreKvError(world.startNode(follower.id));
   const { id } = await world.untilLeader();
   world.partition(
     [id],
@@ -51,30 +51,33 @@ async function live(world: World): Promise<void> {
   await world.sleep(700);
   world.resume(follower.id);
   await Promise.all(work);
-  await tried(world.addMember());
+  await ignoreKvError(world.addMember());
   await world.sleep(500);
   world.crash(1, 'torn1');
   await world.sleep(100);
-  await tried(world.startNode(1));
+  await ignoreKvError(world.startNode(1));
   await world.sleep(1_000);
   for (const client of clients) await client.close();
 }
 
-export async function hashOfLife(seed: number, options: { readonly record?: boolean } = {}): Promise<string> {
+export async function scenarioHash(
+  seed: number,
+  options: { readonly record?: boolean } = {},
+): Promise<string> {
   const world = new World({ seed, ...options });
-  await world.run(() => live(world), { deadlineMs: 120_000 });
+  await world.run(() => runMixedScenario(world), { deadlineMs: 120_000 });
   world.close();
   return world.trace.hash;
 }
 
 /** Returns all trace events of a run. */
-export async function eventsOfLife(seed: number): Promise<readonly TraceEvent[]> {
+export async function scenarioEvents(seed: number): Promise<readonly TraceEvent[]> {
   const world = new World({ seed, record: true });
-  await world.run(() => live(world), { deadlineMs: 120_000 });
+  await world.run(() => runMixedScenario(world), { deadlineMs: 120_000 });
   world.close();
   return world.trace.events;
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
-  for (const seed of process.argv.slice(2)) console.log(await hashOfLife(Number(seed)));
+  for (const seed of process.argv.slice(2)) console.log(await scenarioHash(Number(seed)));
 }

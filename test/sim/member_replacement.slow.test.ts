@@ -14,7 +14,7 @@ import { test } from '../suite.ts';
  * replaced.
  */
 const SEEDS = [10, 21, 114, 159];
-const AWAY_MS = 20_000;
+const DOWNTIME_MS = 20_000;
 
 function planOf(seed: number): FaultPlan {
   const { steps } = drawFaultPlan({
@@ -26,9 +26,9 @@ function planOf(seed: number): FaultPlan {
   });
   const deaths: FaultStep[] = [
     { id: 1_001, atMs: 300, kind: 'addMember', durationMs: 0 },
-    { id: 1_002, atMs: 14_000, kind: 'stop', node: 'follower', durationMs: AWAY_MS },
+    { id: 1_002, atMs: 14_000, kind: 'stop', node: 'follower', durationMs: DOWNTIME_MS },
     { id: 1_003, atMs: 24_000, kind: 'addMember', durationMs: 0 },
-    { id: 1_004, atMs: 36_000, kind: 'crash', node: 'leader', loss: 'all', durationMs: AWAY_MS },
+    { id: 1_004, atMs: 36_000, kind: 'crash', node: 'leader', loss: 'all', durationMs: DOWNTIME_MS },
   ];
   return { version: 1, steps: [...steps, ...deaths].sort((a, b) => a.atMs - b.atMs) };
 }

@@ -23,7 +23,8 @@ function listen(bus: Bus, subject: string, queue?: string): string[] {
   return got;
 }
 
-const say = (bus: Bus, subject: string, text: string): void => bus.publish(subject, Buffer.from(text));
+const publishText = (bus: Bus, subject: string, text: string): void =>
+  bus.publish(subject, Buffer.from(text));
 const numbers = (count: number): string[] => Array.from({ length: count }, (_, i) => String(i));
 
 scenario('wildcards stand for one token, or for all that follow', async (lab) => {
@@ -35,7 +36,7 @@ scenario('wildcards stand for one token, or for all that follow', async (lab) =>
     rest: listen(bus, 'x.>'),
   };
   await lab.sleep(5);
-  for (const subject of ['x', 'x.y', 'x.z', 'x.y.z', 'w.y.z']) say(bus, subject, subject);
+  for (const subject of ['x', 'x.y', 'x.z', 'x.y.z', 'w.y.z']) publishText(bus, subject, subject);
   await lab.sleep(5);
   assert.equal(got, {
     exact: ['x.y'],
@@ -50,7 +51,7 @@ scenario('each message reaches one of a queue group, and every other subscriber,
   const workers = [listen(a!, 'work', 'group'), listen(b!, 'work', 'group')];
   const alone = listen(c!, 'work');
   await lab.sleep(5);
-  for (const text of numbers(40)) say(sender!, 'work', text);
+  for (const text of numbers(40)) publishText(sender!, 'work', text);
   await lab.sleep(5);
   assert.equal(alone, numbers(40));
   assert.ok(workers.every((got) => got.length > 5));
@@ -96,14 +97,14 @@ scenario('a restart loses what is published meanwhile, and no subscription', asy
   a!.onChange((connected) => changes.push(connected));
   await lab.sleep(5);
   lab.main.stop();
-  say(a!, 'x', 'nobody knows yet');
+  publishText(a!, 'x', 'nobody knows yet');
   await lab.sleep(500);
   assert.is(a!.connected, false);
   assert.ok(a!.problem);
-  say(a!, 'x', 'lost');
+  publishText(a!, 'x', 'lost');
   lab.main.start();
   await lab.sleep(500);
-  say(a!, 'x', 'after');
+  publishText(a!, 'x', 'after');
   await lab.sleep(5);
   assert.equal(got, ['after']);
   assert.equal(changes, [true, false, true]);
@@ -114,20 +115,20 @@ scenario('a short cut delays messages, a long one costs the connection and what 
   const got = listen(b!, 'x');
   await lab.sleep(5);
   lab.main.setAccess('b', { blocked: true });
-  for (const text of numbers(10)) say(a!, 'x', text);
+  for (const text of numbers(10)) publishText(a!, 'x', text);
   await lab.sleep(1_000);
   assert.equal(got, []);
   lab.main.setAccess('b', {});
-  say(a!, 'x', '10');
+  publishText(a!, 'x', '10');
   await lab.sleep(5);
   assert.equal(got, numbers(11));
   lab.main.setAccess('b', { blocked: true });
-  say(a!, 'x', 'lost');
+  publishText(a!, 'x', 'lost');
   await lab.sleep(7_000);
   assert.is(b!.connected, false);
   lab.main.setAccess('b', {});
   await lab.sleep(500);
-  say(a!, 'x', 'after');
+  publishText(a!, 'x', 'after');
   await lab.sleep(5);
   assert.equal(got, [...numbers(11), 'after']);
 });

@@ -23,12 +23,12 @@ const run: RunResult = await runSeed({
 });
 const { operations, watchers, rights } = run.recorder;
 
-function ok(kind: OperationRecord['kind']): OperationRecord[] {
+function successfulOperations(kind: OperationRecord['kind']): OperationRecord[] {
   return operations.filter((operation) => operation.kind === kind && operation.outcome === 'ok');
 }
 
 /** Returns a copy of the history with one operation modified. */
-function with_(old: OperationRecord, changed: Partial<OperationRecord>): OperationRecord[] {
+function withChangedOperation(old: OperationRecord, changed: Partial<OperationRecord>): OperationRecord[] {
   return operations.map((operation) => (operation === old ? { ...operation, ...changed } : operation));
 }
 
@@ -44,7 +44,7 @@ function leaseProblems(record: readonly OperationRecord[]): string[] {
 test('a right store passes, and all of it is used', () => {
   assert.is(run.failure?.message, undefined);
   for (const kind of ['nested', 'range', 'leaseGrant', 'leaseKeepAlive', 'leaseLook', 'compact'] as const)
-    assert.ok(ok(kind).length > 0, kind);
+    assert.ok(successfulOperations(kind).length > 0, kind);
   assert.ok(watchers.some(({ filters, batches }) => filters !== undefined && batches.length > 0));
   const history = historyOf(operations);
   const { judged, undecided } = checkNested(operations, history);
@@ -56,23 +56,25 @@ test('a right store passes, and all of it is used', () => {
 
 test('another branch, a wrong count and a lost write of a nested transaction are seen', () => {
   const history = historyOf(operations);
-  const one = ok('nested').find(({ nested }) => nested!.answer!.results.length > 0)!;
+  const one = successfulOperations('nested').find(({ nested }) => nested!.answer!.results.length > 0)!;
   const answer = one.nested!.answer!;
   const spoiled = [
     { ...answer, succeeded: !answer.succeeded },
     { ...answer, results: answer.results.slice(1) },
   ];
   for (const wrong of spoiled) {
-    const record = with_(one, { nested: { asked: one.nested!.asked, answer: wrong } });
+    const record = withChangedOperation(one, { nested: { asked: one.nested!.asked, answer: wrong } });
     assert.ok(checkNested(record, history).violations.length > 0);
   }
-  const range = ok('range').find(({ nested }) => nested!.answer!.results[0]?.type === 'range')!;
+  const range = successfulOperations('range').find(
+    ({ nested }) => nested!.answer!.results[0]?.type === 'range',
+  )!;
   const shown = range.nested!.answer!.results[0]!;
   if (shown.type !== 'range') throw new Error('no range');
   const counted = { succeeded: true, results: [{ ...shown, count: shown.count + 1 }] };
-  const miscounted = with_(range, { nested: { asked: range.nested!.asked, answer: counted } });
+  const miscounted = withChangedOperation(range, { nested: { asked: range.nested!.asked, answer: counted } });
   assert.is(checkNested(miscounted, history).violations.length, 1);
-  const put = ok('nested').find(({ taken }) => taken?.some(({ type }) => type === 'put'))!;
+  const put = successfulOperations('nested').find(({ taken }) => taken?.some(({ type }) => type === 'put'))!;
   const lost = historyOf(operations);
   const versions = lost.byRevision.get(put.revision)!;
   versions.splice(0, versions.length);
@@ -81,18 +83,22 @@ test('another branch, a wrong count and a lost write of a nested transaction are
 
 test('a time to live that begins anew or is lost, and a lease that is found after its end, are seen', () => {
   assert.equal(leaseProblems(operations), []);
-  const [look] = ok('leaseLook').filter(
+  const [look] = successfulOperations('leaseLook').filter(
     ({ results: [result] }) => result?.type === 'look' && result.remainingMs > 1_500,
   );
   const [result] = look!.results;
   if (result?.type !== 'look') throw new Error('no look');
   for (const remainingMs of [1_000_000, 0]) {
-    const problems = leaseProblems(with_(look!, { results: [{ ...result, remainingMs }] }));
+    const problems = leaseProblems(withChangedOperation(look!, { results: [{ ...result, remainingMs }] }));
     assert.is(problems.length, 1, `${remainingMs} ms left`);
   }
-  const gone = leaseProblems(with_(ok('leaseGrant')[0]!, { results: [{ ...result, remainingMs: 0 }] }));
+  const gone = leaseProblems(
+    withChangedOperation(successfulOperations('leaseGrant')[0]!, {
+      results: [{ ...result, remainingMs: 0 }],
+    }),
+  );
   assert.equal(gone, [], 'nothing is said of a lease that nobody was given');
-  const grant = ok('leaseGrant').find(({ results: [granted] }) =>
+  const grant = successfulOperations('leaseGrant').find(({ results: [granted] }) =>
     operations.some(
       ({ kind, steps: [step], outcome }) =>
         kind === 'put' &&
@@ -118,7 +124,7 @@ test('a time to live that begins anew or is lost, and a lease that is found afte
 
 test('a read below a compaction, and a refusal that nobody asked for, are seen', () => {
   const history = historyOf(operations);
-  const template = ok('get')[0]!;
+  const template = successfulOperations('get')[0]!;
   const compaction: OperationRecord = {
     ...template,
     id: 90_000,

@@ -6,12 +6,12 @@ import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
 
-const LIFE = fileURLToPath(new URL('./life.js', import.meta.url));
+const SCENARIO_SCRIPT = fileURLToPath(new URL('./life.js', import.meta.url));
 const SEEDS = ['1', '2', '3', '4', '5', '6'];
 const LIMIT_MS = 240_000;
 
 function hashes(command: string, args: readonly string[]): string[] {
-  const { status, stdout, stderr, error } = spawnSync(command, [...args, LIFE, ...SEEDS], {
+  const { status, stdout, stderr, error } = spawnSync(command, [...args, SCENARIO_SCRIPT, ...SEEDS], {
     encoding: 'utf8',
     timeout: LIMIT_MS,
   });
@@ -27,15 +27,15 @@ function versionOf(args: readonly string[]): string | undefined {
   return status === 0 ? stdout.trim() : undefined;
 }
 
-const other = process.version.startsWith('v24.') ? '20' : '24';
-const throughNpx = ['-y', '-p', `node@${other}`, 'node'];
-const version = versionOf(throughNpx);
+const otherMajor = process.version.startsWith('v24.') ? '20' : '24';
+const npxArgs = ['-y', '-p', `node@${otherMajor}`, 'node'];
+const version = versionOf(npxArgs);
 
-if (version === undefined || !version.startsWith(`v${other}.`)) {
-  console.log(`skipped: npm can't get node@${other} here`);
+if (version === undefined || !version.startsWith(`v${otherMajor}.`)) {
+  console.log(`skipped: npm can't get node@${otherMajor} here`);
 } else {
   test(`the same seeds give the same traces on Node ${version} as on ${process.version}`, () => {
-    assert.equal(hashes('npx', throughNpx), hashes(process.execPath, []));
+    assert.equal(hashes('npx', npxArgs), hashes(process.execPath, []));
   });
 }
 

@@ -12,9 +12,9 @@ import { test } from '../suite.ts';
 
 const ELECTION_TICKS = 10;
 /** Longer than two election timeouts plus the tolerance. */
-const LONG = 2 * ELECTION_TICKS + 3;
+const OVERDUE_TICKS = 2 * ELECTION_TICKS + 3;
 
-function watched(): { contact: QuorumContact; told: string[] } {
+function recordedContact(): { contact: QuorumContact; told: string[] } {
   const told: string[] = [];
   const contact = new QuorumContact(1, ELECTION_TICKS, (invariant, node, message) => {
     told.push(`${invariant} @${node}: ${message}`);
@@ -23,14 +23,14 @@ function watched(): { contact: QuorumContact; told: string[] } {
 }
 
 /** Advances by `ticks` ticks. In each, the node receives a message from every peer in `heard`. */
-function pass(contact: QuorumContact, ticks: number, view: ContactView, ...heard: NodeId[]): void {
+function advanceTicks(contact: QuorumContact, ticks: number, view: ContactView, ...heard: NodeId[]): void {
   for (let tick = 0; tick < ticks; tick++) {
     for (const id of heard) contact.heard(id);
     contact.ticked(view);
   }
 }
 
-const leading = (quorums: readonly (readonly NodeId[])[], term = 3): ContactView => ({
+const leaderView = (quorums: readonly (readonly NodeId[])[], term = 3): ContactView => ({
   role: 'leader',
   term,
   leader: 1,
@@ -38,28 +38,28 @@ const leading = (quorums: readonly (readonly NodeId[])[], term = 3): ContactView
 });
 
 test('a leader that hears of a majority is blamed for nothing, however silent the others are', () => {
-  const { contact, told } = watched();
-  pass(contact, 5 * LONG, leading([[1, 2, 3]]), 3);
-  pass(contact, 5 * LONG, leading([[1, 2, 3, 4, 5]], 4), 2, 5);
-  pass(contact, 5 * LONG, leading([[1]], 5));
+  const { contact, told } = recordedContact();
+  advanceTicks(contact, 5 * OVERDUE_TICKS, leaderView([[1, 2, 3]]), 3);
+  advanceTicks(contact, 5 * OVERDUE_TICKS, leaderView([[1, 2, 3, 4, 5]], 4), 2, 5);
+  advanceTicks(contact, 5 * OVERDUE_TICKS, leaderView([[1]], 5));
   assert.equal(told, []);
 });
 
 test('a leader that hears of half of the voters is blamed after two election timeouts, not before', () => {
-  const { contact, told } = watched();
-  pass(contact, LONG, leading([[1, 2, 3, 4]]), 2);
+  const { contact, told } = recordedContact();
+  advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 2, 3, 4]]), 2);
   assert.equal(told, []);
-  pass(contact, 1, leading([[1, 2, 3, 4]]), 2);
+  advanceTicks(contact, 1, leaderView([[1, 2, 3, 4]]), 2);
   assert.is(told.length, 1);
   assert.match(told[0] ?? '', /^contact with a quorum @1: node 1 leads in term 3, and has heard of 2 of 4/);
 });
 
 test('while members change a leader needs a majority of both lists', () => {
-  const { contact, told } = watched();
-  pass(
+  const { contact, told } = recordedContact();
+  advanceTicks(
     contact,
-    LONG,
-    leading([
+    OVERDUE_TICKS,
+    leaderView([
       [1, 2, 3],
       [1, 4, 5],
     ]),
@@ -67,10 +67,10 @@ test('while members change a leader needs a majority of both lists', () => {
     5,
   );
   assert.equal(told, []);
-  pass(
+  advanceTicks(
     contact,
-    LONG + 1,
-    leading([
+    OVERDUE_TICKS + 1,
+    leaderView([
       [1, 2, 3],
       [1, 4, 5],
     ]),
@@ -81,38 +81,38 @@ test('while members change a leader needs a majority of both lists', () => {
 });
 
 test('a new term, and a voter who is new, have their whole time', () => {
-  const { contact, told } = watched();
-  pass(contact, LONG, leading([[1, 2, 3]], 3));
-  pass(contact, LONG, leading([[1, 2, 3]], 4));
-  pass(contact, LONG, leading([[1, 4, 5]], 4));
+  const { contact, told } = recordedContact();
+  advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 2, 3]], 3));
+  advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 2, 3]], 4));
+  advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 4, 5]], 4));
   assert.equal(told, []);
-  pass(contact, 1, leading([[1, 4, 5]], 4));
+  advanceTicks(contact, 1, leaderView([[1, 4, 5]], 4));
   assert.is(told.length, 1);
 });
 
 test('a majority that is one no more because a member was removed is looked for anew', () => {
-  const { contact, told } = watched();
+  const { contact, told } = recordedContact();
   // The leader is in contact only with node 3, which is then removed. Node 2 never responds.
-  pass(contact, 3 * LONG, leading([[1, 2, 3]]), 3);
-  pass(contact, LONG, leading([[1, 2]]));
+  advanceTicks(contact, 3 * OVERDUE_TICKS, leaderView([[1, 2, 3]]), 3);
+  advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 2]]));
   assert.equal(told, []);
-  pass(contact, 1, leading([[1, 2]]));
+  advanceTicks(contact, 1, leaderView([[1, 2]]));
   assert.is(told.length, 1);
 });
 
 test('a follower names a leader for as long as it hears of it, and two election timeouts more', () => {
-  const { contact, told } = watched();
+  const { contact, told } = recordedContact();
   const following: ContactView = { role: 'follower', term: 2, leader: 3, quorums: () => [[1, 2, 3]] };
-  pass(contact, 5 * LONG, following, 3);
-  pass(contact, LONG - 2, following, 2);
-  pass(contact, 5 * LONG, { ...following, leader: 0 });
+  advanceTicks(contact, 5 * OVERDUE_TICKS, following, 3);
+  advanceTicks(contact, OVERDUE_TICKS - 2, following, 2);
+  advanceTicks(contact, 5 * OVERDUE_TICKS, { ...following, leader: 0 });
   assert.equal(told, []);
-  pass(contact, LONG + 1, following, 2);
+  advanceTicks(contact, OVERDUE_TICKS + 1, following, 2);
   assert.match(told[0] ?? '', /node 1 names node 3 as the leader of term 2/);
 });
 
 test('a tick is seen once, however often one looks, and also where nothing happens in between', () => {
-  const { contact } = watched();
+  const { contact } = recordedContact();
   const seen = [
     [0, 5],
     [0, 5],

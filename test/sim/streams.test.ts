@@ -18,7 +18,7 @@ class Lab {
   readonly client: SimProcess;
   server: SimProcess;
   /** Streams that the server accepted. */
-  readonly taken: ByteStream[] = [];
+  readonly accepted: ByteStream[] = [];
   readonly test: SimProcess;
 
   constructor(seed = 1) {
@@ -36,7 +36,7 @@ class Lab {
 
   async listen(): Promise<void> {
     await this.network.listenFor(this.server)(ADDRESS, {
-      accept: (stream) => this.taken.push(stream),
+      accept: (stream) => this.accepted.push(stream),
       failed: (error) => {
         throw error;
       },
@@ -61,8 +61,8 @@ class Lab {
     await this.listen();
     const near = this.dial();
     await this.sleep(20);
-    assert.is(this.taken.length, 1);
-    return { near, far: this.taken[0]! };
+    assert.is(this.accepted.length, 1);
+    return { near, far: this.accepted[0]! };
   }
 }
 
@@ -202,7 +202,7 @@ test('where nobody listens, and where a fault refuses, connections are refused',
     const third = lab.dial();
     await lab.sleep(20);
     assert.equal(third.told, []);
-    assert.is(lab.taken.length, 1);
+    assert.is(lab.accepted.length, 1);
   });
 });
 

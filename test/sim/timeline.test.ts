@@ -5,16 +5,16 @@ import type { TraceEvent } from '../../src/sim/core/trace.ts';
 import { timelineOf } from '../../src/sim/timeline/timeline.ts';
 import { textTimeline } from '../../src/sim/timeline/timeline_text.ts';
 import { test } from '../suite.ts';
-import { eventsOfLife } from './life.ts';
+import { scenarioEvents } from './life.ts';
 
-type Bare = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;
+type PartialEvent = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;
 
 /** Builds trace events with consecutive sequence numbers. */
-function events(...bare: readonly Bare[]): TraceEvent[] {
+function events(...bare: readonly PartialEvent[]): TraceEvent[] {
   return bare.map((event, seq) => ({ label: event.kind, ...event, seq }));
 }
 
-const cut = '{"blocked":true}';
+const BLOCKED_LABEL = '{"blocked":true}';
 
 test('messages have their fate, with duplicates and losses', () => {
   const a = { lane: 'node-1', to: 'node-2' };
@@ -95,7 +95,7 @@ test('nodes are up, down, paused, and in a role', () => {
 });
 
 test('cut ways become stretches, and who is apart from most is told', () => {
-  const way = (from: number, to: number, label: string, atMs: number): Bare => ({
+  const way = (from: number, to: number, label: string, atMs: number): PartialEvent => ({
     atMs,
     kind: 'fault',
     lane: `node-${from}`,
@@ -105,17 +105,17 @@ test('cut ways become stretches, and who is apart from most is told', () => {
   const { cuts, marks } = timelineOf(
     events(
       { atMs: 0, kind: 'start', lane: 'node-2' },
-      way(1, 2, cut, 10),
-      way(1, 3, cut, 10),
-      way(2, 1, cut, 10),
-      way(3, 1, cut, 10),
+      way(1, 2, BLOCKED_LABEL, 10),
+      way(1, 3, BLOCKED_LABEL, 10),
+      way(2, 1, BLOCKED_LABEL, 10),
+      way(3, 1, BLOCKED_LABEL, 10),
       way(3, 1, '{}', 20),
       way(3, 1, '{"dropRate":0.1}', 25),
       { atMs: 30, kind: 'fault', lane: 'faults', label: 'heal' },
-      way(1, 2, cut, 40),
+      way(1, 2, BLOCKED_LABEL, 40),
       way(1, 2, '{}', 40),
       way(1, 2, '{broken', 41),
-      way(3, 2, cut, 50),
+      way(3, 2, BLOCKED_LABEL, 50),
       { atMs: 60, kind: 'note', lane: 'world' },
     ),
   );
@@ -143,7 +143,7 @@ test('a node that is yet to come holds no group together', () => {
   const { cuts } = timelineOf(
     events(
       { atMs: 0, kind: 'start', lane: 'node-1' },
-      { atMs: 1, kind: 'fault', lane: 'node-1', to: 'node-2', label: cut },
+      { atMs: 1, kind: 'fault', lane: 'node-1', to: 'node-2', label: BLOCKED_LABEL },
       { atMs: 2, kind: 'fault', lane: 'faults', label: 'heal' },
       { atMs: 3, kind: 'start', lane: 'node-3' },
     ),
@@ -180,7 +180,7 @@ test('faults last until they end', () => {
 test('lanes: faults, nodes, clients, the world, each by number', () => {
   const lanes = ['world', 'client-10', 'node-10', 'client-2', 'admin', 'faults', 'node-9'];
   const { lanes: sorted } = timelineOf(
-    events(...lanes.map((lane): Bare => ({ atMs: 0, kind: 'note', lane }))),
+    events(...lanes.map((lane): PartialEvent => ({ atMs: 0, kind: 'note', lane }))),
   );
   assert.equal(
     sorted.map(({ name }) => name),
@@ -189,8 +189,8 @@ test('lanes: faults, nodes, clients, the world, each by number', () => {
 });
 
 /** Generates a heartbeat and a disk sync every millisecond, and a role change every ten. */
-function busy(count: number, violation: boolean): TraceEvent[] {
-  const bare: Bare[] = [];
+function busyTrace(count: number, violation: boolean): TraceEvent[] {
+  const bare: PartialEvent[] = [];
   for (let i = 0; i < count; i++) {
     const way = { lane: 'node-1', to: 'node-2', id: i + 1 };
     bare.push(
@@ -206,7 +206,7 @@ function busy(count: number, violation: boolean): TraceEvent[] {
 }
 
 test('what happens all the time is folded, except right before the violation', () => {
-  const text = textTimeline(busy(100, true), { contextEvents: 20 });
+  const text = textTimeline(busyTrace(100, true), { contextEvents: 20 });
   const lines = text.trimEnd().split('\n');
   assert.ok(lines.some((line) => line.includes('10 messages (10 heartbeat), 10 disk operations')));
   assert.match(lines.at(-1)!, /VIOLATION log matching: differs$/);
@@ -216,7 +216,7 @@ test('what happens all the time is folded, except right before the violation', (
 });
 
 test('length, lanes and time can be bounded', () => {
-  const all = busy(1_000, true);
+  const all = busyTrace(1_000, true);
   const lines = textTimeline(all, { maxLines: 40 }).trimEnd().split('\n');
   assert.is(lines.length, 40);
   assert.match(lines[9]!, /^… \d+ lines left out …$/);
@@ -266,7 +266,7 @@ test('late, lost and repeated messages, faults and lives are told', () => {
       { atMs: 1, kind: 'send', ...a, id: 1, label: 'vote in term 2?' },
       { atMs: 1, kind: 'send', ...a, id: 2, label: 'append 1 after 0' },
       { atMs: 2, kind: 'drop', ...a, id: 2, label: 'lost' },
-      { atMs: 3, kind: 'fault', ...a, label: cut },
+      { atMs: 3, kind: 'fault', ...a, label: BLOCKED_LABEL },
       { atMs: 4, kind: 'fault', lane: 'client-1', to: 'node-1', label: 'reset' },
       { atMs: 50, kind: 'deliver', ...b, id: 1, label: 'raft' },
       { atMs: 51, kind: 'deliver', ...b, id: 1, label: 'raft' },
@@ -307,7 +307,7 @@ test('keys can hold anything and do nothing to a terminal', () => {
 });
 
 test('a real run reads well', async () => {
-  const text = textTimeline(await eventsOfLife(1));
+  const text = textTimeline(await scenarioEvents(1));
   for (const part of [
     'role leader in term',
     'vote granted',
@@ -335,7 +335,7 @@ test('property: any events make a timeline, bounded and in order', () => {
     'disk',
   ] as const;
   const labels = fc.constantFrom(
-    cut,
+    BLOCKED_LABEL,
     '{}',
     'heal',
     'pause',

@@ -18,15 +18,15 @@ import {
   zoomRange,
 } from '../../src/sim/timeline/timeline_shapes.ts';
 import { test } from '../suite.ts';
-import { eventsOfLife } from './life.ts';
+import { scenarioEvents } from './life.ts';
 
-type Bare = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;
+type PartialEvent = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;
 
-function events(...bare: readonly Bare[]): TraceEvent[] {
+function events(...bare: readonly PartialEvent[]): TraceEvent[] {
   return bare.map((event, seq) => ({ label: event.kind, ...event, seq }));
 }
 
-const cut = (from: number, to: number, atMs: number): Bare => ({
+const blockedLinkEvent = (from: number, to: number, atMs: number): PartialEvent => ({
   atMs,
   kind: 'fault',
   lane: `node-${from}`,
@@ -35,7 +35,7 @@ const cut = (from: number, to: number, atMs: number): Bare => ({
 });
 
 /** A 100 ms trace with a mix of event kinds. */
-const SHORT = events(
+const SHORT_TRACE = events(
   { atMs: 0, kind: 'start', lane: 'node-1' },
   { atMs: 0, kind: 'start', lane: 'node-2' },
   { atMs: 5, kind: 'role', lane: 'node-1', label: 'leader in term 1' },
@@ -47,8 +47,8 @@ const SHORT = events(
   { atMs: 25, kind: 'ok', lane: 'client-1', id: 2, label: 'get "a"' },
   { atMs: 30, kind: 'send', lane: 'node-2', to: 'node-1', id: 1, label: 'appended up to 1' },
   { atMs: 32, kind: 'drop', lane: 'node-2', to: 'node-1', id: 1, label: 'lost' },
-  cut(1, 2, 35),
-  cut(2, 1, 35),
+  blockedLinkEvent(1, 2, 35),
+  blockedLinkEvent(2, 1, 35),
   { atMs: 36, kind: 'fault', lane: 'faults', label: 'stuckDisk for 9 ms' },
   { atMs: 40, kind: 'crash', lane: 'node-1', label: 'torn1' },
   { atMs: 45, kind: 'fault', lane: 'faults', label: 'end of stuckDisk' },
@@ -72,7 +72,7 @@ function view(data: PageData, change: Partial<PageView> = {}): PageView {
 }
 
 test('nodes, messages, calls, faults and the violation are where and what they were', () => {
-  const data = pageData(timelineOf(SHORT));
+  const data = pageData(timelineOf(SHORT_TRACE));
   const { shapes, leftOut } = layoutShapes(data, view(data));
   assert.is(leftOut, 0);
   const lanes = new Map(layoutLanes(data, new Set()).map((at) => [data.lanes[at.lane]!.name, at]));
@@ -120,7 +120,7 @@ test('nodes, messages, calls, faults and the violation are where and what they w
 });
 
 test('hidden lanes and kinds are not drawn, nor what is out of view', () => {
-  const data = pageData(timelineOf(SHORT));
+  const data = pageData(timelineOf(SHORT_TRACE));
   const append = data.kinds.indexOf('append');
   const arrows = (change: Partial<PageView>): number =>
     layoutShapes(data, view(data, change)).shapes.filter(({ form }) => form === 'arrow').length;
@@ -135,7 +135,7 @@ test('hidden lanes and kinds are not drawn, nor what is out of view', () => {
 });
 
 test('what the pointer is at: the topmost shape', () => {
-  const data = pageData(timelineOf(SHORT));
+  const data = pageData(timelineOf(SHORT_TRACE));
   const { shapes } = layoutShapes(data, view(data));
   const crash = shapes.find(({ tone }) => tone === 'crash')!;
   assert.ok(shapeAt(shapes, crash.x1 + 3, crash.y1 - 3)?.text.includes('crash torn1'));
@@ -150,7 +150,7 @@ test('what the pointer is at: the topmost shape', () => {
 test('the axis and zooming', () => {
   assert.equal(axisTicks(0, 100), [0, 20, 40, 60, 80, 100]);
   assert.equal(axisTicks(1_001.6, 1_005.4), [1_002, 1_002.5, 1_003, 1_003.5, 1_004, 1_004.5, 1_005]);
-  const data = pageData(timelineOf(SHORT));
+  const data = pageData(timelineOf(SHORT_TRACE));
   assert.equal(zoomRange(data, 0, 100, 50, 0.5), [25, 75]);
   assert.equal(zoomRange(data, 25, 75, 50, 8), [0, 100], 'never more than the run');
   assert.equal(zoomRange(data, 90, 110, 90, 1), [80, 100], 'never beyond its end');
@@ -167,8 +167,8 @@ test('the axis and zooming', () => {
 });
 
 /** Generates `count` messages and drops one in every hundred. */
-function crowd(count: number): TraceEvent[] {
-  const bare: Bare[] = [];
+function denseTrace(count: number): TraceEvent[] {
+  const bare: PartialEvent[] = [];
   for (let i = 0; i < count; i++) {
     const way = { lane: 'node-1', to: 'node-2', id: i + 1 };
     bare.push({ atMs: i, kind: 'send', ...way, label: `append ${i} after ${i - 1}` });
@@ -180,7 +180,7 @@ function crowd(count: number): TraceEvent[] {
 }
 
 test('50,000 events: a view draws a bounded part of them, and never hides losses behind others', () => {
-  const data = pageData(timelineOf(crowd(25_000)));
+  const data = pageData(timelineOf(denseTrace(25_000)));
   const { shapes, leftOut } = layoutShapes(data, view(data, { maxArrows: 1_000 }));
   const arrows = shapes.filter(({ form }) => form === 'arrow');
   assert.is(arrows.length, 1_000);
@@ -195,11 +195,11 @@ test('the page is bounded, noise goes first', () => {
   const noise = events(
     ...Array.from(
       { length: 50 },
-      (_, i): Bare => ({ atMs: i, kind: 'disk', lane: 'node-1', label: `sync ${i}` }),
+      (_, i): PartialEvent => ({ atMs: i, kind: 'disk', lane: 'node-1', label: `sync ${i}` }),
     ),
     ...Array.from(
       { length: 10 },
-      (_, i): Bare => ({ atMs: 50 + i, kind: 'note', lane: 'node-1', label: `note ${i}` }),
+      (_, i): PartialEvent => ({ atMs: 50 + i, kind: 'note', lane: 'node-1', label: `note ${i}` }),
     ),
   );
   const disk = (data: PageData): number =>
@@ -236,7 +236,7 @@ test('whatever keys and errors hold, the page loads nothing and has two scripts'
 });
 
 test('every tag is closed, every id that the script asks for is there', () => {
-  const page = htmlTimeline(SHORT);
+  const page = htmlTimeline(SHORT_TRACE);
   const markup = page
     .replace(/<script[^>]*>[\s\S]*?<\/script>/g, '')
     .replace(/<style>[\s\S]*?<\/style>/g, '');
@@ -338,7 +338,7 @@ function open(page: string) {
 }
 
 test('the script draws, zooms, moves, filters, finds and tells', () => {
-  const page = open(htmlTimeline(SHORT, { title: 'Seed 7', notes: ['a note'] }));
+  const page = open(htmlTimeline(SHORT_TRACE, { title: 'Seed 7', notes: ['a note'] }));
   const canvas = page.draw();
   assert.is(page.get('title').textContent, 'Seed 7');
   assert.is(page.get('notes').textContent, 'a note');
@@ -367,7 +367,7 @@ test('the script draws, zooms, moves, filters, finds and tells', () => {
   page.get('all').emit('click');
   page.draw();
 
-  const data = dataOf(htmlTimeline(SHORT));
+  const data = dataOf(htmlTimeline(SHORT_TRACE));
   const { shapes } = layoutShapes(data, view(data, { widthPx: 1_000, leftPx: 96 }));
   const crash = shapes.find(({ tone }) => tone === 'crash')!;
   canvas.emit('pointermove', { offsetX: crash.x1, offsetY: crash.y1 });
@@ -413,7 +413,7 @@ test('a run without a violation has no button for it; one without events has a p
 });
 
 test('a real run has its page, and quiet kinds are off at first', async () => {
-  const trace = await eventsOfLife(1);
+  const trace = await scenarioEvents(1);
   const text = htmlTimeline(trace, { title: 'A life' });
   assert.not.match(text, /https?:\/\//);
   assert.ok(text.length < 200 * trace.length);

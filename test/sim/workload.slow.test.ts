@@ -15,7 +15,7 @@ import { Workload } from '../../src/sim/load/workload.ts';
 import { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 
-interface Ran {
+interface WorkloadResult {
   readonly workload: Workload;
   readonly violations: ReturnType<typeof judge>;
   readonly hash: string;
@@ -26,7 +26,7 @@ async function runWorkload(
   ops: number,
   trouble?: (world: World) => Promise<void>,
   node?: ConfigInput['node'],
-): Promise<Ran> {
+): Promise<WorkloadResult> {
   const limits = { maxSessions: 20, sessionIdleMs: 1_000 };
   const world = new World({ seed, nodes: 3, config: { limits, node: { ...node } } });
   const workload = new Workload({

@@ -8,7 +8,7 @@ import { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 
 /** Runs a short cluster scenario and returns its trace hash. */
-async function life(seed: number): Promise<string> {
+async function scenarioHash(seed: number): Promise<string> {
   const world = new World({ seed });
   await world.run(async () => {
     await world.start();
@@ -28,11 +28,11 @@ async function life(seed: number): Promise<string> {
 }
 
 test('the same seed gives the same trace, whatever ran in between', async () => {
-  const first = await life(1);
-  const other = await life(2);
+  const first = await scenarioHash(1);
+  const other = await scenarioHash(2);
   assert.is.not(first, other);
-  assert.is(await life(1), first);
-  assert.is(await life(2), other);
+  assert.is(await scenarioHash(1), first);
+  assert.is(await scenarioHash(2), other);
 });
 
 test.run();

@@ -16,9 +16,9 @@ import { DiskError } from '../../src/storage/disk/disk.ts';
 import { test } from '../suite.ts';
 
 const SCRIPT = fileURLToPath(new URL('./lock_process.js', import.meta.url));
-const CONTAINER = ['unshare', '--net', '--pid', '--fork', '--kill-child=SIGKILL', '--mount-proc'];
+const UNSHARE_COMMAND = ['unshare', '--net', '--pid', '--fork', '--kill-child=SIGKILL', '--mount-proc'];
 const NO_FLOCK = { ...process.env, PATH: '/nonexistent' };
-const canUnshare = spawnSync(CONTAINER[0]!, [...CONTAINER.slice(1), 'true']).status === 0;
+const canUnshare = spawnSync(UNSHARE_COMMAND[0]!, [...UNSHARE_COMMAND.slice(1), 'true']).status === 0;
 const hasFlock = spawnSync('flock', ['--version']).error === undefined;
 
 const roots: string[] = [];
@@ -33,40 +33,40 @@ function newRoot(name = ''): string {
   return root;
 }
 
-interface OpenerOptions {
+interface LockProcessOptions {
   readonly container?: boolean;
   readonly flock?: boolean;
   readonly platform?: NodeJS.Platform;
 }
 
-class Opener {
+class LockProcess {
   readonly child: ChildProcess;
   readonly #lines: AsyncIterator<string>;
 
-  private constructor(root: string, { container, flock, platform }: OpenerOptions) {
+  private constructor(root: string, { container, flock, platform }: LockProcessOptions) {
     const command = [process.execPath, SCRIPT, root, ...(platform === undefined ? [] : [platform])];
     // Override PATH through `env`, so that `unshare` is still found on this test's PATH.
     const env = flock === false ? [`PATH=${NO_FLOCK.PATH}`] : [];
-    const words = [...(container === true ? CONTAINER : []), 'env', ...env, ...command];
+    const words = [...(container === true ? UNSHARE_COMMAND : []), 'env', ...env, ...command];
     this.child = spawn(words[0]!, words.slice(1), { stdio: ['pipe', 'pipe', 'inherit'] });
     processes.add(this.child);
     this.#lines = createInterface({ input: this.child.stdout! })[Symbol.asyncIterator]();
   }
 
-  static async start(root: string, options: OpenerOptions = {}): Promise<Opener> {
-    const opener = new Opener(root, options);
-    assert.is(await opener.#answer(), 'ready');
+  static async start(root: string, options: LockProcessOptions = {}): Promise<LockProcess> {
+    const opener = new LockProcess(root, options);
+    assert.is(await opener.#readLine(), 'ready');
     return opener;
   }
 
-  async #answer(): Promise<string> {
+  async #readLine(): Promise<string> {
     const { value } = await this.#lines.next();
     return String(value);
   }
 
-  tell(word: 'lock' | 'release'): Promise<string> {
+  send(word: 'lock' | 'release'): Promise<string> {
     this.child.stdin!.write(`${word}\n`);
-    return this.#answer();
+    return this.#readLine();
   }
 
   async kill(): Promise<void> {
@@ -76,7 +76,7 @@ class Opener {
   }
 }
 
-async function refusal(root: string): Promise<string> {
+async function lockError(root: string): Promise<string> {
   try {
     await (await lockDirectory(root, `${root}/LOCK`)).release();
   } catch (error) {
@@ -86,25 +86,27 @@ async function refusal(root: string): Promise<string> {
   return 'not refused';
 }
 
-const WAYS = [
+const LOCK_MECHANISMS = [
   { way: 'a locked file', flock: true },
   { way: 'a socket', flock: false },
 ];
 
-for (const { way, flock } of WAYS) {
+for (const { way, flock } of LOCK_MECHANISMS) {
   test(`two containers on one volume: one of them opens it (${way})`, async () => {
     if (!canUnshare) return console.log('skipped: namespaces can only be made by root');
     if (flock && !hasFlock) return console.log('skipped: there is no command flock');
     const root = newRoot();
-    const [one, other] = await Promise.all([1, 2].map(() => Opener.start(root, { container: true, flock })));
-    assert.is(await one!.tell('lock'), 'locked');
-    assert.match(await other!.tell('lock'), /^LOCKED .* is in use by process 1\b/);
-    assert.is(await one!.tell('release'), 'released');
+    const [one, other] = await Promise.all(
+      [1, 2].map(() => LockProcess.start(root, { container: true, flock })),
+    );
+    assert.is(await one!.send('lock'), 'locked');
+    assert.match(await other!.send('lock'), /^LOCKED .* is in use by process 1\b/);
+    assert.is(await one!.send('release'), 'released');
     assert.equal(fs.readdirSync(root), []);
-    assert.is(await other!.tell('lock'), 'locked');
+    assert.is(await other!.send('lock'), 'locked');
     // The volume outlives a container that is killed.
     await other!.kill();
-    assert.is(await one!.tell('lock'), 'locked');
+    assert.is(await one!.send('lock'), 'locked');
     await one!.kill();
     await (await lockDirectory(root, `${root}/LOCK`)).release();
     assert.equal(fs.readdirSync(root), []);
@@ -114,15 +116,15 @@ for (const { way, flock } of WAYS) {
     const root = newRoot();
     // Disable abstract sockets, as on macOS, so that only the mechanism under test picks the winner.
     const options = { flock, platform: 'darwin' as const };
-    const openers = await Promise.all([1, 2, 3].map(() => Opener.start(root, options)));
+    const openers = await Promise.all([1, 2, 3].map(() => LockProcess.start(root, options)));
     for (let round = 0; round < 15; round++) {
       fs.writeFileSync(`${root}/LOCK`, '{"pid":999999,"startTime":"5","bootId":"old"}\n');
       fs.mkdirSync(`${root}/LOCK.socket`, { recursive: true });
       fs.writeFileSync(`${root}/LOCK.socket/0123456789ab`, '');
-      const answers = await Promise.all(openers.map((opener) => opener.tell('lock')));
+      const answers = await Promise.all(openers.map((opener) => opener.send('lock')));
       const winners = openers.filter((_, index) => answers[index] === 'locked');
       assert.is(winners.length, 1, answers.join('\n'));
-      assert.is(await winners[0]!.tell('release'), 'released');
+      assert.is(await winners[0]!.send('release'), 'released');
       assert.equal(fs.readdirSync(root), []);
     }
   });
@@ -130,13 +132,13 @@ for (const { way, flock } of WAYS) {
   test(`a holder that is paused keeps its directory (${way})`, async () => {
     const root = newRoot();
     const [holder, other] = await Promise.all(
-      [1, 2].map(() => Opener.start(root, { flock, platform: 'darwin' })),
+      [1, 2].map(() => LockProcess.start(root, { flock, platform: 'darwin' })),
     );
-    assert.is(await holder!.tell('lock'), 'locked');
+    assert.is(await holder!.send('lock'), 'locked');
     holder!.child.kill('SIGSTOP');
-    assert.match(await other!.tell('lock'), /^LOCKED/);
+    assert.match(await other!.send('lock'), /^LOCKED/);
     await holder!.kill();
-    assert.is(await other!.tell('lock'), 'locked');
+    assert.is(await other!.send('lock'), 'locked');
   });
 }
 
@@ -144,22 +146,22 @@ test('whoever can lock files sees the socket of a holder that cannot, and the re
   if (!canUnshare || !hasFlock) return console.log('skipped: needs namespaces (root) and the command flock');
   const root = newRoot();
   const [able, unable] = await Promise.all(
-    [true, false].map((flock) => Opener.start(root, { container: true, flock })),
+    [true, false].map((flock) => LockProcess.start(root, { container: true, flock })),
   );
-  assert.is(await unable!.tell('lock'), 'locked');
-  assert.match(await able!.tell('lock'), /^LOCKED/);
-  assert.is(await unable!.tell('release'), 'released');
-  assert.is(await able!.tell('lock'), 'locked');
-  assert.match(await unable!.tell('lock'), /^LOCKED/);
+  assert.is(await unable!.send('lock'), 'locked');
+  assert.match(await able!.send('lock'), /^LOCKED/);
+  assert.is(await unable!.send('release'), 'released');
+  assert.is(await able!.send('lock'), 'locked');
+  assert.match(await unable!.send('lock'), /^LOCKED/);
 });
 
 test('a directory whose path is longer than that of a socket may be', async () => {
   for (const platform of ['linux', 'darwin'] as const) {
     const root = newRoot('x'.repeat(120));
-    const openers = await Promise.all([1, 2].map(() => Opener.start(root, { flock: false, platform })));
-    assert.is(await openers[0]!.tell('lock'), 'locked');
-    assert.match(await openers[1]!.tell('lock'), /^LOCKED/);
-    assert.is(await openers[0]!.tell('release'), 'released');
+    const openers = await Promise.all([1, 2].map(() => LockProcess.start(root, { flock: false, platform })));
+    assert.is(await openers[0]!.send('lock'), 'locked');
+    assert.match(await openers[1]!.send('lock'), /^LOCKED/);
+    assert.is(await openers[0]!.send('release'), 'released');
     assert.equal(fs.readdirSync(root), []);
   }
 });
@@ -168,16 +170,16 @@ test('after a power loss the number in LOCK may belong to any program, this one 
   const root = newRoot();
   const stranger = spawn('sleep', ['1000']);
   processes.add(stranger);
-  const opener = await Opener.start(root, { platform: 'darwin' });
+  const opener = await LockProcess.start(root, { platform: 'darwin' });
   for (const pid of [999_999, stranger.pid, opener.child.pid]) {
     fs.writeFileSync(`${root}/LOCK`, `${JSON.stringify({ pid, startTime: '', bootId: '' })}\n`);
-    assert.is(await opener.tell('lock'), 'locked');
-    assert.is(await opener.tell('release'), 'released');
+    assert.is(await opener.send('lock'), 'locked');
+    assert.is(await opener.send('release'), 'released');
   }
   // A lock holder from an earlier release is detected by its open files.
   const file = fs.openSync(`${root}/node.json`, 'w');
   fs.writeFileSync(`${root}/LOCK`, `${JSON.stringify({ pid: process.pid, startTime: '', bootId: '' })}\n`);
-  assert.match(await opener.tell('lock'), `in use by process ${process.pid}`);
+  assert.match(await opener.send('lock'), `in use by process ${process.pid}`);
   fs.closeSync(file);
 });
 
@@ -188,7 +190,7 @@ test('what openers leave behind that are killed while they try is removed', asyn
   fs.mkdirSync(`${root}/LOCK.0123456789ab`);
   const held = await lockDirectory(root, `${root}/LOCK`);
   assert.equal(fs.readdirSync(root), ['LOCK']);
-  assert.match(await refusal(root), `process ${process.pid} (this one)`);
+  assert.match(await lockError(root), `process ${process.pid} (this one)`);
   await held.release();
   assert.equal(fs.readdirSync(root), []);
 });

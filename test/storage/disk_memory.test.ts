@@ -24,7 +24,7 @@ const isCode =
  * Returns a disk where /d/a holds 1024 synced bytes of value 1, overwritten by 1024 unsynced bytes of value
  * 2.
  */
-async function halfSynced(): Promise<MemoryDisk> {
+async function diskWithUnsyncedWrite(): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/d');
   await disk.syncDirectory('/');
@@ -37,10 +37,10 @@ async function halfSynced(): Promise<MemoryDisk> {
 }
 
 test('a crash that loses all goes back to the last sync; one that loses nothing keeps everything', async () => {
-  const lost = await halfSynced();
+  const lost = await diskWithUnsyncedWrite();
   lost.crash('all', () => 0);
   assert.ok((await lost.readFile('/d/a')).every((byte) => byte === 1));
-  const kept = await halfSynced();
+  const kept = await diskWithUnsyncedWrite();
   kept.crash('none', () => 0);
   assert.ok((await kept.readFile('/d/a')).every((byte) => byte === 2));
 });
@@ -93,7 +93,7 @@ test('random loss takes whole sectors in any order; torn512 keeps a prefix up to
   const seen = new Map<string, Set<string>>();
   for (let seed = 1; seed <= 200; seed++) {
     for (const rule of ['random', 'torn512', 'torn1'] as const) {
-      const disk = await halfSynced();
+      const disk = await diskWithUnsyncedWrite();
       disk.crash(rule, seeded(seed));
       const bytes = await disk.readFile('/d/a');
       const shape = bytes.reduce(
@@ -123,7 +123,7 @@ test('a file that was synced is still lost when its directory was not', async ()
 });
 
 test('an unsynced rename or removal comes undone', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   await disk.rename('/d/a', '/d/b');
   disk.crash('all', () => 0);
   assert.equal(await disk.list('/d'), ['a']);
@@ -139,7 +139,7 @@ test('an unsynced rename or removal comes undone', async () => {
 test('a rename between directories may leave one file under both names or none', async () => {
   const outcomes = new Set<string>();
   for (let seed = 1; seed <= 60; seed++) {
-    const disk = await halfSynced();
+    const disk = await diskWithUnsyncedWrite();
     await disk.makeDirectory('/e');
     await disk.syncDirectory('/');
     await disk.rename('/d/a', '/e/a');
@@ -151,7 +151,7 @@ test('a rename between directories may leave one file under both names or none',
 
 test('a truncation that was not synced may be lost', async () => {
   for (const rule of LOSS_RULES) {
-    const disk = await halfSynced();
+    const disk = await diskWithUnsyncedWrite();
     const file = await disk.open('/d/a', 'open');
     await file.sync();
     await file.truncate(10);
@@ -162,7 +162,7 @@ test('a truncation that was not synced may be lost', async () => {
 });
 
 test('files and locks of before a crash are unusable, and the directory can be locked again', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   const held = await disk.lock('/d');
   disk.crash('none', () => 0);
@@ -175,7 +175,7 @@ test('files and locks of before a crash are unusable, and the directory can be l
 });
 
 test('failAt, failWrite and failSync strike the nth operation from now, once', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   const write = (): void => file.writeSync([Uint8Array.of(9)], 0);
   disk.failAt(2);
@@ -196,7 +196,7 @@ test('failAt, failWrite and failSync strike the nth operation from now, once', a
 });
 
 test('what a failed sync should have made durable stays visible, and no later sync saves it', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.failSync(1);
   assert.ok(isCode('IO')(await thrownBy(file.sync())));
@@ -207,7 +207,7 @@ test('what a failed sync should have made durable stays visible, and no later sy
 });
 
 test('after crashAt has struck the disk is down until crash is called', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.crashAt(1);
   assert.throws(() => file.writeSync([Uint8Array.of(9)], 0), isCode('IO'));
@@ -220,7 +220,7 @@ test('after crashAt has struck the disk is down until crash is called', async ()
 });
 
 test('a full disk takes what fits and then says NO_SPACE; freed space counts again', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   disk.capacityBytes = 1024 + 100;
   const file = await disk.open('/d/b', 'create');
   assert.throws(() => file.writeSync([new Uint8Array(60), new Uint8Array(60)], 0), isCode('NO_SPACE'));
@@ -234,7 +234,7 @@ test('a full disk takes what fits and then says NO_SPACE; freed space counts aga
 });
 
 test('short writes are continued inside', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   disk.shortWriteBytes = 3;
   const file = await disk.open('/d/a', 'open');
   file.writeSync([Uint8Array.of(1, 2), Uint8Array.of(3, 4, 5, 6)], 0);
@@ -242,7 +242,7 @@ test('short writes are continued inside', async () => {
 });
 
 test('damage shows at once, and survives a sync and a crash', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   disk.damage('/d/a', 5, 0xff);
   assert.is((await disk.readFile('/d/a'))[5], 2 ^ 0xff);
   await (await disk.open('/d/a', 'open')).sync();
@@ -251,7 +251,7 @@ test('damage shows at once, and survives a sync and a crash', async () => {
 });
 
 test('bytes that were handed over in a buffer stay what they were, also on the platter', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   const buffer = Buffer.alloc(1024, 7);
   file.writeSync([buffer], 0);
@@ -264,14 +264,14 @@ test('bytes that were handed over in a buffer stay what they were, also on the p
 test('an unsynced link comes undone, and a file is lost with its last durable name only', async () => {
   const outcomes = new Set<string>();
   for (let seed = 1; seed <= 40; seed++) {
-    const disk = await halfSynced();
+    const disk = await diskWithUnsyncedWrite();
     await disk.link('/d/a', '/d/b');
     await disk.remove('/d/a');
     disk.crash('random', seeded(seed));
     outcomes.add((await disk.list('/d')).join());
   }
   assert.equal([...outcomes].sort(), ['', 'a', 'a,b', 'b']);
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   await disk.link('/d/a', '/d/b');
   disk.crash('all', () => 0);
   assert.equal(await disk.list('/d'), ['a']);
@@ -285,7 +285,7 @@ test('an unsynced link comes undone, and a file is lost with its last durable na
 });
 
 test('failRead strikes the nth read', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'read');
   disk.failRead(2);
   assert.is(file.readSync(new Uint8Array(4), 0), 4);
@@ -296,7 +296,7 @@ test('failRead strikes the nth read', async () => {
 });
 
 test('from the operation that fillAt names the disk is full, for new names too, until something is removed', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   disk.fillAt(2);
   const file = await disk.open('/d/b', 'create');
   assert.throws(() => file.writeSync([Uint8Array.of(1)], 0), isCode('NO_SPACE'));
@@ -314,7 +314,7 @@ test('from the operation that fillAt names the disk is full, for new names too, 
 });
 
 test('another program takes and gives back room at any moment, also between a look at the free space and the write', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.takeRoomAt(1, 10);
   assert.is(await disk.spaceLeftBytes('/d'), Number.MAX_SAFE_INTEGER);
@@ -331,7 +331,7 @@ test('another program takes and gives back room at any moment, also between a lo
 });
 
 test('where writes copy, a full disk does not even take what overwrites', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.takeRoom();
   file.writeSync([Uint8Array.of(1)], 0);
@@ -344,7 +344,7 @@ test('where writes copy, a full disk does not even take what overwrites', async 
 });
 
 test('a fork goes its own way from the same state, unsynced changes included', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   await disk.link('/d/a', '/d/b');
   const fork = disk.fork();
   const again = disk.fork();
@@ -367,7 +367,7 @@ test('a fork goes its own way from the same state, unsynced changes included', a
 });
 
 test('a misdirected write and a lost end show at once, and survive a sync and a crash', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   file.writeSync([Uint8Array.of(5, 6, 7)], 10);
   disk.misdirect('/d/a', 10, 500, 3);
@@ -379,7 +379,7 @@ test('a misdirected write and a lost end show at once, and survive a sync and a 
 });
 
 test('an observer sees every operation and read before it takes place', async () => {
-  const disk = await halfSynced();
+  const disk = await diskWithUnsyncedWrite();
   const seen: string[] = [];
   disk.observer = {
     operation: (operation, path) => seen.push(`${operation} ${path}`),

@@ -111,7 +111,7 @@ test('short writes are continued, with the rest and at the right place, and a wr
   assert.match(message, /took no bytes/);
 });
 
-const HOLDER = `
+const LOCK_HOLDER_SCRIPT = `
   const { NodeDisk } = await import(process.argv[1]);
   await new NodeDisk().lock(process.argv[2]);
   process.stdout.write('locked');
@@ -120,7 +120,7 @@ const HOLDER = `
 
 async function startHolder(root: string): Promise<ChildProcess> {
   const module = new URL('../../src/storage/disk/node_disk.js', import.meta.url).href;
-  const child = spawn(process.execPath, ['--input-type=module', '-e', HOLDER, module, root], {
+  const child = spawn(process.execPath, ['--input-type=module', '-e', LOCK_HOLDER_SCRIPT, module, root], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   await once(child.stdout!, 'data');
@@ -173,7 +173,9 @@ test('a LOCK whose process was killed is stale even where its parent never asks 
   const module = new URL('../../src/storage/disk/node_disk.js', import.meta.url).href;
   // The shell execs `sleep`, which never reaps the child, so the killed holder stays a zombie.
   const words = ['-c', '"$@" & exec sleep 1000', 'sh', process.execPath, '--input-type=module', '-e'];
-  const parent = spawn('sh', [...words, HOLDER, module, root], { stdio: ['ignore', 'pipe', 'inherit'] });
+  const parent = spawn('sh', [...words, LOCK_HOLDER_SCRIPT, module, root], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
   try {
     await once(parent.stdout, 'data');
     const { pid } = JSON.parse(fs.readFileSync(`${root}/LOCK`, 'utf8'));

@@ -17,22 +17,22 @@ import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { ColdTree, LateTree } from './late_tree.ts';
+import { AsyncTree, ColdTree } from './async_tree.ts';
 import {
+  formatRecord,
+  formatRecords,
   plainRecord,
   RecordModel,
   randomKey,
   randomScan,
   randomVersions,
-  show,
-  showAll,
 } from './record_model.ts';
 
 const ports = realPorts();
-const NEWEST = Number.MAX_SAFE_INTEGER;
+const LATEST_REVISION = Number.MAX_SAFE_INTEGER;
 const CONFIG = { memtableSizeBytes: 1024 * 1024, maxFrozenMemtables: 2 };
 
-function engineOver(tree: Tree, maxLoadedBytes?: number): StorageEngine {
+function createEngine(tree: Tree, maxLoadedBytes?: number): StorageEngine {
   const pool = new MemtablePool({ sizeBytes: 256 * 1024 }, 3);
   return new StorageEngine({ config: CONFIG, tree, ports, pool, ...(maxLoadedBytes && { maxLoadedBytes }) });
 }
@@ -47,7 +47,7 @@ function liveOnly(record: StoredRecord | undefined): StoredRecord | undefined {
 }
 
 /** Asserts that the records match. A tombstone at or below the compact revision may be missing. */
-function sameOrDead(
+function assertSameOrCompacted(
   found: StoredRecord | undefined,
   wanted: StoredRecord | undefined,
   compactRevision: number,
@@ -55,9 +55,9 @@ function sameOrDead(
   if (found === undefined && wanted !== undefined)
     assert.ok(
       liveOnly(wanted) === undefined && wanted.modRevision <= compactRevision,
-      `lost ${show(wanted)}`,
+      `lost ${formatRecord(wanted)}`,
     );
-  else assert.is(show(found), show(wanted));
+  else assert.is(formatRecord(found), formatRecord(wanted));
 }
 
 class EngineTrial {
@@ -74,7 +74,7 @@ class EngineTrial {
   }
 
   /** Applies one entry like a state machine: loads keys, reads and writes. */
-  async entry(): Promise<void> {
+  async applyRandomEntry(): Promise<void> {
     const { engine, model, random } = this;
     if (engine.behind) await engine.caughtUp();
     const keys = Array.from({ length: 6 }, () => randomKey(random));
@@ -106,17 +106,17 @@ class EngineTrial {
   #checkReads(keys: Uint8Array[], start: Uint8Array, end: Uint8Array | undefined, old: number): void {
     const { engine, model, random, compactRevision } = this;
     for (const key of keys) {
-      sameOrDead(engine.latest(key), model.get(key, NEWEST), compactRevision);
-      sameOrDead(engine.at(key, old), model.get(key, old), compactRevision);
+      assertSameOrCompacted(engine.latest(key), model.get(key, LATEST_REVISION), compactRevision);
+      assertSameOrCompacted(engine.at(key, old), model.get(key, old), compactRevision);
     }
-    for (const revision of [old, NEWEST]) {
+    for (const revision of [old, LATEST_REVISION]) {
       const [reverse, limit] = [random() < 0.5, 1 + Math.floor(random() * 30)];
       const keysOnly = random() < 0.3;
-      const request = { start, end, revision, reverse, limit, maxBytes: NEWEST, keysOnly };
+      const request = { start, end, revision, reverse, limit, maxBytes: LATEST_REVISION, keysOnly };
       const [shown, wanted] = [engine.page(request), model.scan(request)];
       assert.equal(
-        showAll(keysOnly ? shown.records.map(copyWithoutValue) : shown.records),
-        showAll(wanted.records),
+        formatRecords(keysOnly ? shown.records.map(copyWithoutValue) : shown.records),
+        formatRecords(wanted.records),
       );
       if (shown.records.length < limit) assert.is(shown.more, false);
     }
@@ -126,22 +126,22 @@ class EngineTrial {
   read(): Promise<void> {
     const { engine, model, random, compactRevision } = this;
     const request = randomScan(random, Math.max(1, compactRevision), model.revision);
-    const expected = shown(model.scan(request));
+    const expected = withTextLines(model.scan(request));
     const versions = {
       ...randomVersions(random, compactRevision + 1, model.revision),
       minRevision: compactRevision + 1,
       maxRevision: model.revision,
     };
-    const expectedVersions = shown(model.versions(versions));
+    const expectedVersions = withTextLines(model.versions(versions));
     const key = randomKey(random);
-    const wanted = show(liveOnly(model.get(key, request.revision)));
+    const wanted = formatRecord(liveOnly(model.get(key, request.revision)));
     const [page, versionsPage, record] = [
       engine.scan(request),
       engine.versions(versions),
       engine.get(key, request.revision),
     ];
     const check = (what: string, found: ScanPage, want: ScanPage & { lines: string[] }): void => {
-      assert.equal(showAll(found.records), want.lines, what);
+      assert.equal(formatRecords(found.records), want.lines, what);
       assert.is(found.more, want.more, what);
     };
     const done = [
@@ -149,21 +149,21 @@ class EngineTrial {
       Promise.resolve(versionsPage).then((found) =>
         check(`versions ${JSON.stringify(versions)}`, found, expectedVersions),
       ),
-      Promise.resolve(record).then((found) => assert.is(show(found), wanted)),
+      Promise.resolve(record).then((found) => assert.is(formatRecord(found), wanted)),
     ];
     return Promise.all(done).then(() => undefined);
   }
 }
 
-function shown(page: ScanPage): ScanPage & { lines: string[] } {
-  return { ...page, lines: showAll(page.records) };
+function withTextLines(page: ScanPage): ScanPage & { lines: string[] } {
+  return { ...page, lines: formatRecords(page.records) };
 }
 
 async function runTrial(trial: EngineTrial, entries: number): Promise<void> {
   for (let i = 0; i < entries; i++) {
-    await trial.entry();
+    await trial.applyRandomEntry();
     const reading = trial.read();
-    if (i % 3 === 0) await trial.entry();
+    if (i % 3 === 0) await trial.applyRandomEntry();
     await reading;
     if (i % 20 === 19) {
       trial.compactRevision = trial.model.revision - Math.floor(trial.random() * 40);
@@ -176,15 +176,15 @@ async function runTrial(trial: EngineTrial, entries: number): Promise<void> {
 test('over a tree that answers at once, every read agrees with the model through rotations and compactions', async () => {
   for (const seed of [1, 2]) {
     const tree = await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });
-    const trial = new EngineTrial(engineOver(tree), seed);
+    const trial = new EngineTrial(createEngine(tree), seed);
     await runTrial(trial, 150);
     await trial.engine.close();
   }
 });
 
 test('over a tree that never answers at once, every read agrees with the model all the same', async () => {
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
-  const trial = new EngineTrial(engineOver(tree), 3);
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const trial = new EngineTrial(createEngine(tree), 3);
   await runTrial(trial, 120);
   await trial.engine.close();
 });
@@ -196,21 +196,21 @@ test('whatever part of its reads an entry finds loaded, every read agrees with t
     [6, undefined],
   ] as const) {
     const tree = new ColdTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
-    const trial = new EngineTrial(engineOver(tree, maxLoadedBytes), seed);
+    const trial = new EngineTrial(createEngine(tree, maxLoadedBytes), seed);
     await runTrial(trial, 100);
-    assert.ok(tree.readsNow > 100, `${tree.readsNow} reads of what was left out`);
+    assert.ok(tree.blockingReads > 100, `${tree.blockingReads} reads of what was left out`);
     await trial.engine.close();
   }
 });
 
 test('what a check of a key found is used for that key alone, though the same bytes may be another key by then', async () => {
-  const engine = engineOver(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const engine = createEngine(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const flushed = plainRecord('\u0001flushed', 1, new Uint8Array(10).fill(7));
   putRecord(engine, flushed);
   await engine.checkpoint(1, 1, () => new Uint8Array(0));
   const key = new Uint8Array(flushed.key);
   engine.checkReadable(key);
-  assert.is(show(engine.latest(key)), show(flushed));
+  assert.is(formatRecord(engine.latest(key)), formatRecord(flushed));
   // Simulate a write that never happened, and reuse its key buffer for the next one.
   key[1] = 0x41;
   engine.checkReadable(key);
@@ -224,8 +224,8 @@ test('what a check of a key found is used for that key alone, though the same by
 });
 
 test('what was flushed between a load and the end of its entry can still be read in that entry', async () => {
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
-  const engine = engineOver(tree);
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const engine = createEngine(tree);
   let open = (): void => {};
   tree.gate = new Promise((resolve) => {
     open = resolve;
@@ -239,19 +239,23 @@ test('what was flushed between a load and the end of its entry can still be read
   open();
   await checkpoint;
   assert.is(engine.stats().frozenMemtables, 0);
-  assert.is(show(engine.latest(record.key)), show(record), 'the memtable stays until the entry is applied');
+  assert.is(
+    formatRecord(engine.latest(record.key)),
+    formatRecord(record),
+    'the memtable stays until the entry is applied',
+  );
   engine.afterEntry(2, 1, () => new Uint8Array(0));
   assert.throws(() => engine.latest(record.key), /not loaded/);
   assert.is(tree.gets, 0);
   await engine.load({ keys: [record.key], ranges: [] });
   assert.is(tree.gets, 1);
-  assert.is(show(engine.latest(record.key)), show(record));
+  assert.is(formatRecord(engine.latest(record.key)), formatRecord(record));
   await engine.close();
 });
 
 test('a key that the tree cannot contain is not looked up', async () => {
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
-  const engine = engineOver(tree);
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const engine = createEngine(tree);
   const key = Buffer.from('\u0001new');
   assert.is(engine.load({ keys: [key], ranges: [] }), undefined);
   assert.is(engine.latest(key), undefined);
@@ -260,13 +264,13 @@ test('a key that the tree cannot contain is not looked up', async () => {
 });
 
 test('reading what was not loaded throws instead of claiming that it is absent', async () => {
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
-  const engine = engineOver(tree);
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const engine = createEngine(tree);
   const [start, end] = [Uint8Array.of(1), Uint8Array.of(2)];
   assert.throws(() => engine.latest(start), /not loaded/);
   assert.throws(() => engine.at(start, 5), /not loaded/);
   const shape = { reverse: false, keysOnly: false, limit: 1 };
-  const page = { start, end, revision: NEWEST, maxBytes: 1, ...shape };
+  const page = { start, end, revision: LATEST_REVISION, maxBytes: 1, ...shape };
   assert.throws(() => engine.page(page), /not loaded/);
   await engine.load({ keys: [], ranges: [{ start, end, revision: 0, ...shape }] });
   assert.equal(engine.page(page), { records: [], more: false });
@@ -278,10 +282,10 @@ test('reading what was not loaded throws instead of claiming that it is absent',
 test('a checkpoint makes everything durable, and a reopened engine has it', async () => {
   const disk = new MemoryDisk();
   const open = async (): Promise<StorageEngine> =>
-    engineOver(await TablesTree.open({ disk, path: '/tree', ports }));
+    createEngine(await TablesTree.open({ disk, path: '/tree', ports }));
   const engine = await open();
   const trial = new EngineTrial(engine, 4);
-  for (let i = 0; i < 60; i++) await trial.entry();
+  for (let i = 0; i < 60; i++) await trial.applyRandomEntry();
   await engine.checkpoint(trial.index, 1, () => Uint8Array.of(9));
   assert.equal(engine.durable, { index: trial.index, term: 1, state: Uint8Array.of(9) });
   await engine.checkpoint(trial.index, 1, () => assert.unreachable('nothing new to capture') as never);
@@ -296,29 +300,29 @@ test('a checkpoint makes everything durable, and a reopened engine has it', asyn
     ...randomScan(() => 0.99, 1, 1),
     start: new Uint8Array(0),
     end: undefined,
-    revision: NEWEST,
+    revision: LATEST_REVISION,
   };
   const page = await again.scan({
     ...all,
     keysOnly: false,
     limit: 100_000,
-    maxBytes: NEWEST,
+    maxBytes: LATEST_REVISION,
     reverse: false,
   });
   const expected = trial.model.scan({
     ...all,
     keysOnly: false,
     limit: 100_000,
-    maxBytes: NEWEST,
+    maxBytes: LATEST_REVISION,
     reverse: false,
   });
-  assert.equal(showAll(page.records), showAll(expected.records));
+  assert.equal(formatRecords(page.records), formatRecords(expected.records));
   await again.close();
 });
 
 test('a flush leaves out what compaction allowed when its memtable was frozen, not what it allowed later', async () => {
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
-  const engine = engineOver(tree);
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const engine = createEngine(tree);
   let open = (): void => {};
   tree.gate = new Promise((resolve) => {
     open = resolve;
@@ -352,9 +356,9 @@ test('a flush leaves out what compaction allowed when its memtable was frozen, n
 test('an install replaces memtables and tree', async () => {
   for (const late of [false, true]) {
     const memory = await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });
-    const engine = engineOver(late ? new LateTree(memory) : memory);
+    const engine = createEngine(late ? new AsyncTree(memory) : memory);
     const trial = new EngineTrial(engine, 6);
-    for (let i = 0; i < 80; i++) await trial.entry();
+    for (let i = 0; i < 80; i++) await trial.applyRandomEntry();
     const other = [
       plainRecord('\u0001x', 5_000, new Uint8Array(3)),
       plainRecord('\u0001y', 5_001, new Uint8Array(4)),
@@ -370,13 +374,13 @@ test('an install replaces memtables and tree', async () => {
     const page = await engine.scan({
       start: new Uint8Array(0),
       end: undefined,
-      revision: NEWEST,
+      revision: LATEST_REVISION,
       reverse: false,
       limit: 10,
-      maxBytes: NEWEST,
+      maxBytes: LATEST_REVISION,
       keysOnly: false,
     });
-    assert.equal(showAll(page.records.map(copyRecord)), showAll(other));
+    assert.equal(formatRecords(page.records.map(copyRecord)), formatRecords(other));
     assert.equal(engine.stats().frozenMemtables, 0);
     await engine.close();
   }

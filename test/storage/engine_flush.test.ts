@@ -8,15 +8,15 @@ import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../suite.ts';
-import { LateTree } from './late_tree.ts';
-import { plainRecord, show } from './record_model.ts';
+import { AsyncTree } from './async_tree.ts';
+import { formatRecord, plainRecord } from './record_model.ts';
 import { SteppedPorts } from './stepped_ports.ts';
 
-const NEWEST = Number.MAX_SAFE_INTEGER;
+const LATEST_REVISION = Number.MAX_SAFE_INTEGER;
 
-interface Trial {
+interface FlushFixture {
   readonly engine: StorageEngine;
-  readonly tree: LateTree;
+  readonly tree: AsyncTree;
   readonly ports: SteppedPorts;
   readonly pool: MemtablePool;
   readonly failures: Error[];
@@ -24,9 +24,9 @@ interface Trial {
   fill(): number;
 }
 
-async function createTrial(retainsFlushed = false): Promise<Trial> {
+async function createFixture(retainsFlushed = false): Promise<FlushFixture> {
   const ports = new SteppedPorts();
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const pool = new MemtablePool({ sizeBytes: 256 * 1024 }, 4);
   const config = { memtableSizeBytes: 1024 * 1024, maxFrozenMemtables: 2 };
   const engine = new StorageEngine({ config, tree, ports, pool, retainsFlushed });
@@ -45,7 +45,7 @@ async function createTrial(retainsFlushed = false): Promise<Trial> {
   return { engine, tree, ports, pool, failures, fill };
 }
 
-function gate(tree: LateTree): () => void {
+function blockFlushes(tree: AsyncTree): () => void {
   let open = (): void => {};
   tree.gate = new Promise((resolve) => {
     open = resolve;
@@ -54,8 +54,8 @@ function gate(tree: LateTree): () => void {
 }
 
 test('writes must wait while too many memtables do, oldest first, until a flush has ended', async () => {
-  const { engine, tree, fill, pool } = await createTrial();
-  const open = gate(tree);
+  const { engine, tree, fill, pool } = await createFixture();
+  const open = blockFlushes(tree);
   fill();
   assert.not(engine.behind);
   await engine.caughtUp();
@@ -73,8 +73,8 @@ test('writes must wait while too many memtables do, oldest first, until a flush 
   await engine.checkpoint(1_000, 1, () => new Uint8Array(0));
   assert.is(engine.stats().frozenMemtables, 0);
   assert.is(
-    show(await engine.get(Buffer.from('\u00011'), NEWEST)),
-    show(plainRecord('\u00011', 1, new Uint8Array(50_000))),
+    formatRecord(await engine.get(Buffer.from('\u00011'), LATEST_REVISION)),
+    formatRecord(plainRecord('\u00011', 1, new Uint8Array(50_000))),
   );
   await new Promise((resolve) => setImmediate(resolve));
   assert.is(pool.pooled, 3, 'flushed memtables are used again');
@@ -82,7 +82,7 @@ test('writes must wait while too many memtables do, oldest first, until a flush 
 });
 
 test('a full disk is told at once and waited out: what is applied goes on while memtables are left, the flush is tried again, and all goes on', async () => {
-  const { engine, tree, ports, failures, fill } = await createTrial();
+  const { engine, tree, ports, failures, fill } = await createFixture();
   tree.failures.push(new DiskError('NO_SPACE', '/tree', 'full'), new DiskError('NO_SPACE', '/tree', 'full'));
   fill();
   while (ports.timerCount === 0) await ports.step();
@@ -100,7 +100,7 @@ test('a full disk is told at once and waited out: what is applied goes on while 
 });
 
 test('writers that wait for compaction hear of its end though nothing is written meanwhile', async () => {
-  const { engine, tree, fill } = await createTrial();
+  const { engine, tree, fill } = await createFixture();
   tree.pressure = 1;
   fill();
   await engine.checkpoint(1_000, 1, () => new Uint8Array(0));
@@ -116,7 +116,7 @@ test('writers that wait for compaction hear of its end though nothing is written
 });
 
 test('memtables that are flushed nearly empty say nothing about how fast full ones are', async () => {
-  const { engine, tree, fill, ports } = await createTrial();
+  const { engine, tree, fill, ports } = await createFixture();
   tree.pressure = 1;
   const limitAfter = async (index: number): Promise<number> => {
     await engine.checkpoint(index, 1, () => new Uint8Array(0));
@@ -126,7 +126,7 @@ test('memtables that are flushed nearly empty say nothing about how fast full on
   const limit = await limitAfter(1_000);
   for (let index = 1_001; index < 1_040; index++) {
     engine.put(Buffer.from(`\u0001${index}`), new Uint8Array(10), index, index, 1, 0, 0, 0n, 0);
-    const open = gate(tree);
+    const open = blockFlushes(tree);
     const flushed = limitAfter(index);
     await ports.advance(50);
     open();
@@ -136,8 +136,8 @@ test('memtables that are flushed nearly empty say nothing about how fast full on
 });
 
 test('any other failure of a flush is told once and ends all waiting', async () => {
-  const { engine, tree, failures, fill, ports } = await createTrial();
-  const open = gate(tree);
+  const { engine, tree, failures, fill, ports } = await createFixture();
+  const open = blockFlushes(tree);
   tree.failures.push(new DiskError('IO', '/tree', 'broken'));
   fill();
   fill();
@@ -170,7 +170,7 @@ test('any other failure of a flush is told once and ends all waiting', async () 
 });
 
 test('a checkpoint on a full disk is refused for now; one that fails otherwise ends the engine', async () => {
-  const { engine, tree, failures } = await createTrial();
+  const { engine, tree, failures } = await createFixture();
   const checkpoint = (index: number): Promise<string> =>
     engine
       .checkpoint(index, 1, () => new Uint8Array(0))
@@ -190,19 +190,19 @@ test('a checkpoint on a full disk is refused for now; one that fails otherwise e
 });
 
 test('an install during a pause for a full disk ends that pause', async () => {
-  const { engine, tree, ports, fill } = await createTrial();
+  const { engine, tree, ports, fill } = await createFixture();
   tree.failures.push(new DiskError('NO_SPACE', '/tree', 'full'));
   fill();
   while (ports.timerCount === 0) await ports.step();
   await engine.install({ index: 500, term: 2, state: new Uint8Array(0) }, (async function* () {})());
   assert.not(engine.behind);
   assert.is(ports.timerCount, 0);
-  assert.is(await engine.get(Buffer.from('\u00011'), NEWEST), undefined);
+  assert.is(await engine.get(Buffer.from('\u00011'), LATEST_REVISION), undefined);
   await engine.close();
 });
 
 test('an install that fails leaves everything, and flushing goes on', async () => {
-  const { engine, fill, ports } = await createTrial();
+  const { engine, fill, ports } = await createFixture();
   fill();
   const failing = async function* (): AsyncGenerator<StoredRecord[], void, void> {
     yield [plainRecord('\u0001z', 1, new Uint8Array(1))];
@@ -215,20 +215,20 @@ test('an install that fails leaves everything, and flushing goes on', async () =
   assert.is(code, 'NO_SPACE');
   fill();
   while (engine.stats().frozenMemtables > 0) await ports.step();
-  assert.is((await engine.get(Buffer.from('\u00011'), NEWEST))?.modRevision, 1);
+  assert.is((await engine.get(Buffer.from('\u00011'), LATEST_REVISION))?.modRevision, 1);
   await engine.close();
 });
 
 test('a page under way keeps its memtables from being used again', async () => {
-  const { engine, ports, pool, fill } = await createTrial();
+  const { engine, ports, pool, fill } = await createFixture();
   const count = fill();
   const page = engine.scan({
     start: new Uint8Array(0),
     end: undefined,
-    revision: NEWEST,
+    revision: LATEST_REVISION,
     reverse: false,
     limit: 100,
-    maxBytes: NEWEST,
+    maxBytes: LATEST_REVISION,
     keysOnly: false,
   });
   assert.instance(page, Promise);
@@ -242,8 +242,8 @@ test('a page under way keeps its memtables from being used again', async () => {
 });
 
 test('closing ends waiting with CLOSED and refuses what comes later', async () => {
-  const { engine, tree, fill, failures } = await createTrial();
-  const open = gate(tree);
+  const { engine, tree, fill, failures } = await createFixture();
+  const open = blockFlushes(tree);
   fill();
   fill();
   const waiting = engine.caughtUp().then(
@@ -265,20 +265,20 @@ test('closing ends waiting with CLOSED and refuses what comes later', async () =
 });
 
 test('a flushed memtable serves point reads until newer data is flushed or a snapshot replaces it', async () => {
-  const { engine } = await createTrial(true);
+  const { engine } = await createFixture(true);
   const key = Buffer.from('\u0001key');
   const state = () => new Uint8Array(0);
   for (const revision of [1, 2, 3]) {
     engine.put(key, Uint8Array.of(revision), revision, 1, revision, 0, 0, 0n, 0);
     await engine.checkpoint(revision, 1, state);
-    const record = engine.get(key, NEWEST);
+    const record = engine.get(key, LATEST_REVISION);
     // This tree is always asynchronous, so a synchronous result comes from a memtable.
     assert.ok(!(record instanceof Promise));
     assert.is(record?.value[0], revision);
   }
   assert.is((await engine.get(key, 1))?.value[0], 1);
   await engine.install({ index: 9, term: 1, state: state() }, (async function* () {})());
-  assert.is(await engine.get(key, NEWEST), undefined);
+  assert.is(await engine.get(key, LATEST_REVISION), undefined);
   await engine.close();
 });
 

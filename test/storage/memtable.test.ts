@@ -11,9 +11,9 @@ import {
   anyBound,
   anyKey,
   anyWrites,
+  comparablePage,
+  comparableRecord,
   MemtableModel,
-  plain,
-  plainPage,
   type Write,
 } from './memtable_model.ts';
 
@@ -71,8 +71,11 @@ for (const build of ['release', 'debug'] as const) {
         const model = apply(writes, memtable);
         for (const key of [...writes.map((write) => write.key), ...others]) {
           const newest = model.at(key, Number.MAX_SAFE_INTEGER);
-          assert.equal(plain(memtable.latest(key)), plain(newest));
-          assert.equal(plain(memtable.at(key, revision)), plain(model.at(key, revision)));
+          assert.equal(comparableRecord(memtable.latest(key)), comparableRecord(newest));
+          assert.equal(
+            comparableRecord(memtable.at(key, revision)),
+            comparableRecord(model.at(key, revision)),
+          );
           assert.is(memtable.has(key), newest !== undefined);
           const live = newest !== undefined && newest.flags === 0 ? Buffer.from(newest.value) : undefined;
           const view = memtable.getView(key);
@@ -100,7 +103,8 @@ for (const build of ['release', 'debug'] as const) {
       fc.property(anyWrites, fc.array(anyScan, { minLength: 1, maxLength: 12 }), (writes, scans) => {
         memtable.reset();
         const model = apply(writes, memtable);
-        for (const scan of scans) assert.equal(plainPage(memtable.scan(scan)), plainPage(model.scan(scan)));
+        for (const scan of scans)
+          assert.equal(comparablePage(memtable.scan(scan)), comparablePage(model.scan(scan)));
       }),
       { numRuns: 200 },
     );
@@ -129,9 +133,9 @@ for (const build of ['release', 'debug'] as const) {
           const stored = model.all[pick % model.all.length]!;
           const after = { key: stored.key, modRevision: stored.modRevision };
           for (const request of requests) {
-            assert.equal(plainPage(memtable.versions(request)), plainPage(model.versions(request)));
+            assert.equal(comparablePage(memtable.versions(request)), comparablePage(model.versions(request)));
             const resumed = { ...request, after };
-            assert.equal(plainPage(memtable.versions(resumed)), plainPage(model.versions(resumed)));
+            assert.equal(comparablePage(memtable.versions(resumed)), comparablePage(model.versions(resumed)));
           }
         },
       ),
@@ -144,7 +148,7 @@ for (const build of ['release', 'debug'] as const) {
       fc.property(anyWrites, (writes) => {
         memtable.reset();
         const model = apply(writes, memtable);
-        assert.equal([...memtable.records()].map(plain), model.all.map(plain));
+        assert.equal([...memtable.records()].map(comparableRecord), model.all.map(comparableRecord));
         assert.is(memtable.recordCount, model.all.length);
         assert.is(memtable.keyCount, new Set(model.all.map((r) => Buffer.from(r.key).toString('hex'))).size);
         const bytes = model.all.reduce((sum, r) => sum + r.key.length + r.value.length, 0);

@@ -20,7 +20,7 @@ import { test } from '../suite.ts';
 
 const EMPTY = new Uint8Array(0);
 const MIB = 1024 * 1024;
-const EVERYTHING: ScanRequest = {
+const FULL_SCAN: ScanRequest = {
   start: EMPTY,
   end: undefined,
   revision: Number.MAX_SAFE_INTEGER,
@@ -117,7 +117,7 @@ for (const build of ['release', 'debug'] as const) {
     });
     assert.is(error.code, 'REQUEST_TOO_LARGE');
     assert.is(memtable.recordCount, revision - 1);
-    assert.is(memtable.scan({ ...EVERYTHING, keysOnly: true }).records.length, revision - 1);
+    assert.is(memtable.scan({ ...FULL_SCAN, keysOnly: true }).records.length, revision - 1);
     assert.is(memtable.getView(Buffer.from('b'))![5], 2);
   });
 
@@ -162,7 +162,7 @@ test('a key too long to exist is not found; a range bound too long to exist is r
   const long = Buffer.alloc(MAX_STAGED_BYTES + 1, 0x61);
   assert.is(memtable.find(long), 0);
   assert.is(memtable.findAt(long, 9), 0);
-  assert.is(failureOfSync(() => memtable.scan({ ...EVERYTHING, start: long })).code, 'KEY_TOO_LARGE');
+  assert.is(failureOfSync(() => memtable.scan({ ...FULL_SCAN, start: long })).code, 'KEY_TOO_LARGE');
 });
 
 test('impossible sizes are refused', () => {
@@ -203,8 +203,8 @@ test('a recycled memtable shows nothing of its past', () => {
   const again = pool.acquire();
   assert.is(again, first);
   assert.equal(state(again), pristine);
-  assert.equal(again.scan(EVERYTHING), { records: [], more: false });
-  assert.equal(again.scan({ ...EVERYTHING, reverse: true }), { records: [], more: false });
+  assert.equal(again.scan(FULL_SCAN), { records: [], more: false });
+  assert.equal(again.scan({ ...FULL_SCAN, reverse: true }), { records: [], more: false });
   for (let i = 0; i < 5000; i++) assert.is(again.find(Buffer.from(`old${i}`)), 0);
   // The reused memtable accepts lower revisions than before, and places its nodes at different addresses.
   for (let i = 0; i < 3000; i++) put(again, `new${i % 700}`, EMPTY, i + 1);
@@ -232,7 +232,7 @@ test('the pool keeps no more than it may, drops memories that grew far, and refu
  * Worker source that walks skip list level 0 using the layout in docs/formats/memtable.md. It never calls the
  * writer's WASM instance.
  */
-const READER = `
+const READER_SOURCE = `
 const { parentPort, workerData } = require('node:worker_threads');
 const HEAD = 4096 + 256;
 let walks = 0, seen = 0;
@@ -269,7 +269,10 @@ parentPort.postMessage({ walks, seen });
 test('another thread walks the memory while the writer writes, and only ever sees whole versions in order', async () => {
   const memtable = new Memtable({ sizeBytes: 8 * MIB });
   const stop = new SharedArrayBuffer(4);
-  const worker = new Worker(READER, { eval: true, workerData: { memory: memtable.sharedMemory, stop } });
+  const worker = new Worker(READER_SOURCE, {
+    eval: true,
+    workerData: { memory: memtable.sharedMemory, stop },
+  });
   await once(worker, 'message');
   const finished = once(worker, 'message');
   const value = Buffer.alloc(8);

@@ -68,13 +68,13 @@ function page(records: StoredRecord[], limit: number, maxBytes: number): ScanPag
 }
 
 /** Returns the record with its key and value in hex, for deep comparison. */
-export function plain(record: StoredRecord | undefined): unknown {
+export function comparableRecord(record: StoredRecord | undefined): unknown {
   if (record === undefined) return undefined;
   return { ...record, key: hex(record.key), value: hex(record.value) };
 }
 
-export function plainPage(page: ScanPage): unknown {
-  return { more: page.more, records: page.records.map(plain) };
+export function comparablePage(page: ScanPage): unknown {
+  return { more: page.more, records: page.records.map(comparableRecord) };
 }
 
 function hex(bytes: Uint8Array): string {
@@ -82,15 +82,17 @@ function hex(bytes: Uint8Array): string {
 }
 
 /** Bytes that often produce prefixes, adjacent keys and the extremes of the sort order. */
-const edgyByte = fc.constantFrom(0x00, 0x01, 0x61, 0x62, 0x7f, 0x80, 0xff);
+const edgeCaseByte = fc.constantFrom(0x00, 0x01, 0x61, 0x62, 0x7f, 0x80, 0xff);
 const shortKey = fc.uint8Array({ minLength: 1, maxLength: 3 });
-const edgyKey = fc.array(edgyByte, { minLength: 1, maxLength: 20 }).map((bytes) => Uint8Array.from(bytes));
+const edgeCaseKey = fc
+  .array(edgeCaseByte, { minLength: 1, maxLength: 20 })
+  .map((bytes) => Uint8Array.from(bytes));
 /** Keys with a long common prefix, which differ only after the first machine words. */
 const longKey = fc
-  .tuple(fc.constantFrom(7, 8, 9, 15, 16, 17, 300), fc.array(edgyByte, { maxLength: 3 }))
+  .tuple(fc.constantFrom(7, 8, 9, 15, 16, 17, 300), fc.array(edgeCaseByte, { maxLength: 3 }))
   .map(([length, tail]) => Uint8Array.from([...new Array<number>(length).fill(0x61), ...tail]));
 
-export const anyKey = fc.oneof(shortKey, edgyKey, longKey);
+export const anyKey = fc.oneof(shortKey, edgeCaseKey, longKey);
 export const anyBound = fc.oneof(anyKey, fc.constant(new Uint8Array(0)));
 export const anyValue = fc.oneof(
   { weight: 8, arbitrary: fc.uint8Array({ maxLength: 40 }) },

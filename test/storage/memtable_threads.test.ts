@@ -56,7 +56,7 @@ test('reader slots do not count as data: such a memtable takes as much as any', 
  * Worker source that reads random keys at the newest published revision until it is stopped. It checks that
  * each value is self-consistent.
  */
-const READER = `
+const READER_SOURCE = `
 import { parentPort, workerData } from 'node:worker_threads';
 const { MemtableMemory } = await import(workerData.modules + 'memtable_memory.js');
 const { MemtableReads } = await import(workerData.modules + 'memtable_reads.js');
@@ -105,7 +105,7 @@ for (const build of ['release', 'debug'] as const) {
     const modules = new URL('../../src/storage/memtable/', import.meta.url).href;
     const workers = [1, 2].map(
       (slot) =>
-        new Worker(new URL(`data:text/javascript,${encodeURIComponent(READER)}`), {
+        new Worker(new URL(`data:text/javascript,${encodeURIComponent(READER_SOURCE)}`), {
           workerData: { memory: memtable.sharedMemory, slot, words, keys: KEYS, modules, build },
         }),
     );

@@ -15,7 +15,7 @@ import type { Run } from '../../src/storage/tree.ts';
 import { bytes } from '../bytes.ts';
 
 /** Formats a record as one readable line for comparison. */
-export function show(record: StoredRecord | undefined): string {
+export function formatRecord(record: StoredRecord | undefined): string {
   if (record === undefined) return 'none';
   const key = Buffer.from(record.key).toString('latin1');
   const value = Buffer.from(record.value);
@@ -25,8 +25,8 @@ export function show(record: StoredRecord | undefined): string {
   return `${key}@${modRevision} c${createRevision} v${version} s${subRevision} f${flags} l${lease} x${expiresAtMs} ${shown}`;
 }
 
-export function showAll(records: readonly StoredRecord[]): string[] {
-  return records.map(show);
+export function formatRecords(records: readonly StoredRecord[]): string[] {
+  return records.map(formatRecord);
 }
 
 /** Builds a sorted run from unsorted records. */
@@ -102,7 +102,7 @@ export class RecordModel {
   scan(request: ScanRequest): ScanPage {
     const newest = new Map<string, StoredRecord>();
     for (const record of this.records) {
-      if (!within(record.key, request) || record.modRevision > request.revision) continue;
+      if (!inRange(record.key, request) || record.modRevision > request.revision) continue;
       const name = Buffer.from(record.key).toString('latin1');
       if (!newest.has(name)) newest.set(name, record);
     }
@@ -110,19 +110,19 @@ export class RecordModel {
     if (request.tombstones !== true) shown = shown.filter((record) => (record.flags & FLAG_TOMBSTONE) === 0);
     if (request.reverse) shown.reverse();
     if (request.keysOnly) shown = shown.map((record) => ({ ...record, value: new Uint8Array(0) }));
-    return cut(shown, request.limit, request.maxBytes);
+    return limitPage(shown, request.limit, request.maxBytes);
   }
 
   versions(request: VersionsRequest): ScanPage {
     const { after, minRevision, maxRevision } = request;
     const shown = this.records.filter(
       (record) =>
-        within(record.key, request) &&
+        inRange(record.key, request) &&
         (after === undefined || compareRecords(record, after) > 0) &&
         record.modRevision >= minRevision &&
         record.modRevision <= maxRevision,
     );
-    return cut(shown, request.limit, request.maxBytes);
+    return limitPage(shown, request.limit, request.maxBytes);
   }
 
   /** Returns the records that must survive compaction at `revision`. */
@@ -174,12 +174,12 @@ export function plainRecord(key: string | Uint8Array, modRevision: number, value
   };
 }
 
-function within(key: Uint8Array, range: { start: Uint8Array; end: Uint8Array | undefined }): boolean {
+function inRange(key: Uint8Array, range: { start: Uint8Array; end: Uint8Array | undefined }): boolean {
   if (compareKeys(key, range.start) < 0) return false;
   return range.end === undefined || compareKeys(key, range.end) < 0;
 }
 
-function cut(records: StoredRecord[], limit: number, maxBytes: number): ScanPage {
+function limitPage(records: StoredRecord[], limit: number, maxBytes: number): ScanPage {
   let bytes = 0;
   let count = 0;
   while (count < records.length && count < limit && bytes < maxBytes) {

@@ -14,12 +14,12 @@ import { plainRecord, runOf } from './record_model.ts';
 import { disk, loadOrSkip, ports } from './rocksdb_lab.ts';
 
 /** Records per flush, enough to fill several write batches. */
-const ROWS = 3000;
+const ROWS_PER_FLUSH = 3000;
 const NEWEST = Number.MAX_SAFE_INTEGER;
 
 function recordsOf(flush: number) {
-  return Array.from({ length: ROWS }, (_, i) =>
-    plainRecord(`key ${10_000 + i}`, (flush - 1) * ROWS + i + 1, new Uint8Array(300).fill(flush)),
+  return Array.from({ length: ROWS_PER_FLUSH }, (_, i) =>
+    plainRecord(`key ${10_000 + i}`, (flush - 1) * ROWS_PER_FLUSH + i + 1, new Uint8Array(300).fill(flush)),
   );
 }
 
@@ -36,7 +36,7 @@ async function flushUntilKilled(path: string): Promise<void> {
  * Starts the child and kills it `delayMs` after its first acknowledged flush. Returns the number of the last
  * acknowledged flush.
  */
-function killedChild(path: string, delayMs: number): Promise<number> {
+function runAndKillChild(path: string, delayMs: number): Promise<number> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [fileURLToPath(import.meta.url), path], {
       stdio: ['ignore', 'pipe', 'inherit'],
@@ -65,7 +65,7 @@ if (binding !== undefined) {
     const path = join(root, 'tree');
     try {
       for (let round = 0; round < 8; round++) {
-        const acknowledged = await killedChild(path, round * 7);
+        const acknowledged = await runAndKillChild(path, round * 7);
         const tree = await RocksDbTree.open({ disk, path, ports, binding });
         const flushes = tree.durable?.index ?? 0;
         assert.ok(flushes >= acknowledged, `flush ${acknowledged} was acknowledged, ${flushes} are there`);
@@ -78,10 +78,10 @@ if (binding !== undefined) {
           limit: NEWEST,
           maxBytes: NEWEST,
         });
-        assert.is(page.records.length, flushes * ROWS, 'whole flushes only');
-        assert.is(tree.stats().recordCount, flushes * ROWS);
+        assert.is(page.records.length, flushes * ROWS_PER_FLUSH, 'whole flushes only');
+        assert.is(tree.stats().recordCount, flushes * ROWS_PER_FLUSH);
         for (const record of page.records)
-          assert.is(record.value[0], Math.ceil(record.modRevision / ROWS) % 256);
+          assert.is(record.value[0], Math.ceil(record.modRevision / ROWS_PER_FLUSH) % 256);
         await tree.close();
       }
     } finally {

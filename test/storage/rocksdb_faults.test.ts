@@ -30,7 +30,7 @@ import {
 import { bytes } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { plainRecord, runOf, show } from './record_model.ts';
+import { formatRecord, plainRecord, runOf } from './record_model.ts';
 import { disk, ports } from './rocksdb_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
@@ -134,7 +134,7 @@ test('a record comes back from its row, and a row with one byte changed does not
       const row = new Row();
       row.parse(key);
       assert.is(row.flushId, 7);
-      assert.is(show(row.record(value)), show(written));
+      assert.is(formatRecord(row.record(value)), formatRecord(written));
       assert.is(row.record(value, true).value.length, 0);
       const damaged = Buffer.from(value);
       damaged[place % value.length]! ^= change;

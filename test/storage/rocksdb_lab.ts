@@ -25,7 +25,7 @@ export async function loadOrSkip(): Promise<LevelOpen | undefined> {
   }
 }
 
-export class TreePlace {
+export class TempRocksDbTree {
   readonly path: string;
   readonly binding: LevelOpen;
   tree: RocksDbTree;
@@ -36,9 +36,9 @@ export class TreePlace {
     this.tree = tree;
   }
 
-  static async create(binding: LevelOpen): Promise<TreePlace> {
+  static async create(binding: LevelOpen): Promise<TempRocksDbTree> {
     const path = join(await mkdtemp(join(tmpdir(), 'kvorum-rocksdb-')), 'tree');
-    return new TreePlace(path, binding, await RocksDbTree.open({ disk, path, ports, binding }));
+    return new TempRocksDbTree(path, binding, await RocksDbTree.open({ disk, path, ports, binding }));
   }
 
   open(): Promise<RocksDbTree> {

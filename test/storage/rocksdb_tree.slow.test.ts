@@ -10,14 +10,14 @@ import type { Run } from '../../src/storage/tree.ts';
 import { bytes } from '../bytes.ts';
 import { codeOf } from '../outcomes.ts';
 import { suite, test } from '../suite.ts';
-import { plainRecord, runOf, show, showAll, tombstone } from './record_model.ts';
-import { disk, loadOrSkip, TreePlace } from './rocksdb_lab.ts';
+import { formatRecord, formatRecords, plainRecord, runOf, tombstone } from './record_model.ts';
+import { disk, loadOrSkip, TempRocksDbTree } from './rocksdb_lab.ts';
 import { treeConformance } from './tree_conformance.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
-const EVERYTHING = { start: new Uint8Array(0), end: undefined };
+const FULL_RANGE = { start: new Uint8Array(0), end: undefined };
 const ALL_VERSIONS = {
-  ...EVERYTHING,
+  ...FULL_RANGE,
   after: undefined,
   minRevision: 0,
   maxRevision: NEWEST,
@@ -25,7 +25,7 @@ const ALL_VERSIONS = {
   maxBytes: NEWEST,
 };
 const ALL_LIVE = {
-  ...EVERYTHING,
+  ...FULL_RANGE,
   revision: NEWEST,
   reverse: false,
   limit: 1e9,
@@ -54,9 +54,9 @@ async function revisionsOf(tree: RocksDbTree): Promise<number[]> {
 
 const binding = await loadOrSkip();
 if (binding !== undefined) {
-  const withPlace = (name: string, run: (place: TreePlace) => Promise<void>): void => {
+  const withPlace = (name: string, run: (place: TempRocksDbTree) => Promise<void>): void => {
     test(name, async () => {
-      const place = await TreePlace.create(binding);
+      const place = await TempRocksDbTree.create(binding);
       try {
         await run(place);
       } finally {
@@ -67,7 +67,7 @@ if (binding !== undefined) {
 
   const conformance = suite('RocksDB tree: conformance');
   treeConformance(conformance, async () => {
-    const place = await TreePlace.create(binding);
+    const place = await TempRocksDbTree.create(binding);
     return { tree: place.tree, reopen: () => place.reopen(), dispose: () => place.dispose() };
   });
   conformance.run();
@@ -131,14 +131,15 @@ if (binding !== undefined) {
       ];
       const records = keys.map((key, i) => plainRecord(Uint8Array.from(key), 100 - i, Uint8Array.of(i)));
       await place.tree.flush(runOf(records), stateAt(1));
-      assert.equal(showAll((await place.tree.versions(ALL_VERSIONS)).records), showAll(records));
-      for (const record of records) assert.is(show(await place.tree.get(record.key, NEWEST)), show(record));
+      assert.equal(formatRecords((await place.tree.versions(ALL_VERSIONS)).records), formatRecords(records));
+      for (const record of records)
+        assert.is(formatRecord(await place.tree.get(record.key, NEWEST)), formatRecord(record));
       const page = await place.tree.scan({
         ...ALL_LIVE,
         start: Uint8Array.of(0, 1),
         end: Uint8Array.of(1, 1),
       });
-      assert.equal(showAll(page.records), showAll(records.slice(4, 9)));
+      assert.equal(formatRecords(page.records), formatRecords(records.slice(4, 9)));
       const none = await place.tree.scan({ ...ALL_LIVE, start: Uint8Array.of(2), end: Uint8Array.of(1) });
       assert.equal(none, { records: [], more: false });
     },

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { retryOnShortage } from '../../src/storage/disk/shortage.ts';
 import { test } from '../suite.ts';
 
-function failure(code: string, syscall = 'open'): Error {
+function systemError(code: string, syscall = 'open'): Error {
   return Object.assign(new Error(`${code}: ${syscall}`), { code, syscall });
 }
 
@@ -21,7 +21,7 @@ interface Outcome {
  * Runs, in virtual time, a call that throws each of `errors` in turn. If `lasts` is true, the last error
  * repeats forever.
  */
-async function outcomeOf(errors: readonly Error[], lasts = false): Promise<Outcome> {
+async function runWithErrors(errors: readonly Error[], lasts = false): Promise<Outcome> {
   let calls = 0;
   let waitedMs = 0;
   const warnings: string[] = [];
@@ -40,8 +40,8 @@ async function outcomeOf(errors: readonly Error[], lasts = false): Promise<Outco
 }
 
 test('a shortage passes, and is told once', async () => {
-  const { result, calls, warnings } = await outcomeOf(
-    ['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN'].map((code) => failure(code)),
+  const { result, calls, warnings } = await runWithErrors(
+    ['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN'].map((code) => systemError(code)),
   );
   assert.is(result, 'done');
   assert.is(calls, 5);
@@ -50,20 +50,20 @@ test('a shortage passes, and is told once', async () => {
 });
 
 test('a shortage that lasts is given up after a minute, with what the system said', async () => {
-  const error = failure('EMFILE');
-  const { result, waitedMs } = await outcomeOf([error], true);
+  const error = systemError('EMFILE');
+  const { result, waitedMs } = await runWithErrors([error], true);
   assert.is(result, error);
   assert.ok(waitedMs >= 60_000 && waitedMs < 62_000, `${waitedMs} ms`);
 });
 
 test('a failed sync is never tried again, nor is what no wait can mend', async () => {
   for (const error of [
-    failure('ENOMEM', 'fsync'),
-    failure('EAGAIN', 'fdatasync'),
-    failure('EIO'),
+    systemError('ENOMEM', 'fsync'),
+    systemError('EAGAIN', 'fdatasync'),
+    systemError('EIO'),
     new Error('?'),
   ]) {
-    const { result, calls, warnings } = await outcomeOf([error]);
+    const { result, calls, warnings } = await runWithErrors([error]);
     assert.is(result, error);
     assert.is(calls, 1);
     assert.equal(warnings, []);

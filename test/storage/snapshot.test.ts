@@ -12,7 +12,7 @@ import { openPortable } from '../../src/storage/snapshot/trailer.ts';
 import { codeOrMessageOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { plainRecord, RecordModel, show, showAll } from './record_model.ts';
+import { formatRecord, formatRecords, plainRecord, RecordModel } from './record_model.ts';
 
 const APPLIED = { index: 2 ** 40 + 3, term: 7, state: Uint8Array.from({ length: 300 }, (_, i) => i % 256) };
 
@@ -61,7 +61,7 @@ test('any record survives packing, and cutting the bytes short anywhere is notic
       const reader = new RecordReader(bytes);
       reader.read(5);
       assert.is(reader.end, end);
-      assert.is(show(reader.record()), show(record));
+      assert.is(formatRecord(reader.record()), formatRecord(record));
       const short = new RecordReader(bytes.subarray(0, 5 + (cut % (end - 5))));
       assert.throws(
         () => short.read(5),
@@ -101,7 +101,7 @@ test('what is written comes back, whatever the sizes of pages and values', async
     const sizeBytes = await writeSnapshot(disk, '/s', APPLIED, pages(records, size));
     const file = await disk.open('/s', 'read');
     assert.is(file.sizeBytes(), sizeBytes);
-    assert.equal(showAll(await readAll(disk, '/s')), showAll(records));
+    assert.equal(formatRecords(await readAll(disk, '/s')), formatRecords(records));
     assert.equal(await verifySnapshot(disk, '/s'), []);
   }
 });

@@ -11,7 +11,7 @@ import { codeOrMessageOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { turns } from '../waiting.ts';
-import { plainRecord, showAll } from './record_model.ts';
+import { formatRecords, plainRecord } from './record_model.ts';
 
 const CHUNK_BYTES = 3_000;
 
@@ -85,7 +85,7 @@ test('a snapshot is made, survives a restart, and is not made twice', async () =
   const reader = await again.open(5);
   const records: StoredRecord[] = [];
   for await (const page of reader.records()) records.push(...page.map(copyRecord));
-  assert.equal(showAll(records), showAll(recordsFor(5)));
+  assert.equal(formatRecords(records), formatRecords(recordsFor(5)));
   assert.is(await codeOrMessageOf(again.open(4)), 'NOT_FOUND');
   await again.close();
 });
@@ -222,7 +222,7 @@ test('a crash at any disk operation leaves a store that opens with a whole snaps
       const reader = await again.open(latest.index);
       const records: StoredRecord[] = [];
       for await (const page of reader.records()) records.push(...page.map(copyRecord));
-      assert.equal(showAll(records), showAll(recordsFor(latest.index)));
+      assert.equal(formatRecords(records), formatRecords(recordsFor(latest.index)));
       if (latest.index < 8) {
         // The transfer can complete regardless of what arrived before the crash, though it may have to
         // restart.

@@ -17,7 +17,7 @@ import { type TreeFixture, treeConformance } from './tree_conformance.ts';
 const ports = realPorts();
 
 /** Sizes at which a few hundred records fill blocks, tables and levels. */
-const SMALL: Partial<TablesTreeSettings> = {
+const SMALL_SETTINGS: Partial<TablesTreeSettings> = {
   blockSizeBytes: 512,
   tableSizeBytes: 8 * 1024,
   levelBaseBytes: 16 * 1024,
@@ -51,8 +51,8 @@ async function fixtureOn(
 }
 
 const inMemory: [string, Partial<TablesTreeSettings>][] = [
-  ['small tables', SMALL],
-  ['small tables, compressed, no cache', { ...SMALL, compression: 'lz4', blockCacheBytes: 0 }],
+  ['small tables', SMALL_SETTINGS],
+  ['small tables, compressed, no cache', { ...SMALL_SETTINGS, compression: 'lz4', blockCacheBytes: 0 }],
 ];
 for (const [name, settings] of inMemory) {
   const conformance = suite(`tables, disk in memory: ${name}`);
@@ -63,7 +63,7 @@ for (const [name, settings] of inMemory) {
 const onDisk = suite('tables, real disk and worker thread');
 treeConformance(onDisk, () => {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-tables-'));
-  return fixtureOn(new NodeDisk(), join(path, 'tree'), { ...SMALL, tableSizeBytes: 32 * 1024 }, () =>
+  return fixtureOn(new NodeDisk(), join(path, 'tree'), { ...SMALL_SETTINGS, tableSizeBytes: 32 * 1024 }, () =>
     rmSync(path, { recursive: true, force: true }),
   );
 });

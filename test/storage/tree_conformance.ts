@@ -12,18 +12,18 @@ import type { Tree, TreeSnapshot } from '../../src/storage/tree.ts';
 import { bytes } from '../bytes.ts';
 import { seeded } from '../seeded.ts';
 import {
+  formatRecord,
+  formatRecords,
   plainRecord,
   RecordModel,
   randomKey,
   randomScan,
   randomVersions,
   runOf,
-  show,
-  showAll,
 } from './record_model.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
-const EVERYTHING = { start: new Uint8Array(0), end: undefined };
+const FULL_RANGE = { start: new Uint8Array(0), end: undefined };
 
 /** A tree under test that can be reopened. */
 export interface TreeFixture {
@@ -39,7 +39,7 @@ function stateAt(index: number): AppliedState {
 
 async function allVersions(tree: Tree): Promise<StoredRecord[]> {
   const page = await tree.versions({
-    ...EVERYTHING,
+    ...FULL_RANGE,
     after: undefined,
     minRevision: 0,
     maxRevision: NEWEST,
@@ -50,7 +50,7 @@ async function allVersions(tree: Tree): Promise<StoredRecord[]> {
   return page.records.map(copyRecord);
 }
 
-async function allOfSnapshot(snapshot: TreeSnapshot, pageBytes: number): Promise<StoredRecord[]> {
+async function snapshotRecords(snapshot: TreeSnapshot, pageBytes: number): Promise<StoredRecord[]> {
   const records: StoredRecord[] = [];
   for (;;) {
     const page = await snapshot.next(pageBytes);
@@ -67,7 +67,7 @@ async function* pagesOf(
 }
 
 /** Adds `count` random versions to the model and returns them. */
-function writeSome(
+function addRandomWrites(
   model: RecordModel,
   random: () => number,
   count: number,
@@ -86,7 +86,7 @@ function writeSome(
  * Asserts that `actual` is sorted without duplicates, includes every record that must survive compaction, and
  * has only records that were written.
  */
-function assertAllowed(
+function assertValidRecords(
   actual: readonly StoredRecord[],
   model: RecordModel,
   compactRevision: number,
@@ -94,10 +94,10 @@ function assertAllowed(
 ): void {
   for (let i = 1; i < actual.length; i++)
     assert.ok(compareRecords(actual[i - 1]!, actual[i]!) < 0, `${what}: record order, nothing twice`);
-  const written = new Set(showAll(model.records));
-  const present = new Set(showAll(actual));
+  const written = new Set(formatRecords(model.records));
+  const present = new Set(formatRecords(actual));
   for (const record of present) assert.ok(written.has(record), `${what}: ${record} was never written`);
-  for (const record of showAll(model.retained(compactRevision)))
+  for (const record of formatRecords(model.retained(compactRevision)))
     assert.ok(present.has(record), `${what}: ${record} must be kept at compact revision ${compactRevision}`);
 }
 
@@ -116,13 +116,20 @@ async function assertSameReads(
     const found = await tree.get(key, revision);
     // Compaction may drop a tombstone that shadows no older version.
     if (found === undefined && wanted !== undefined) {
-      assert.ok((wanted.flags & FLAG_TOMBSTONE) !== 0 && wanted.modRevision <= from, `lost ${show(wanted)}`);
-    } else assert.is(show(found), show(wanted));
+      assert.ok(
+        (wanted.flags & FLAG_TOMBSTONE) !== 0 && wanted.modRevision <= from,
+        `lost ${formatRecord(wanted)}`,
+      );
+    } else assert.is(formatRecord(found), formatRecord(wanted));
     if (found !== undefined) assert.ok(tree.mayContain(key));
     const request = randomScan(random, from, to);
     const page = await tree.scan(request);
     const expected = model.scan(request);
-    assert.equal(showAll(page.records), showAll(expected.records), `scan ${JSON.stringify(request)}`);
+    assert.equal(
+      formatRecords(page.records),
+      formatRecords(expected.records),
+      `scan ${JSON.stringify(request)}`,
+    );
     if (expected.more) assert.ok(page.more, 'a scan must not claim its end before it');
   }
 }
@@ -161,21 +168,29 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
       plainRecord(new Uint8Array(65_537).fill(255), 7, bytes('long key')),
     ];
     await tree.flush(runOf(records), stateAt(1));
-    for (const record of records) assert.is(show(await tree.get(record.key, NEWEST)), show(record));
-    assert.equal(showAll(await allVersions(tree)), showAll(records));
+    for (const record of records)
+      assert.is(formatRecord(await tree.get(record.key, NEWEST)), formatRecord(record));
+    assert.equal(formatRecords(await allVersions(tree)), formatRecords(records));
   });
 
   withTree('flushes, reads and pages agree with a plain model at every revision', async ({ tree }) => {
     const random = seeded(42);
     const model = new RecordModel();
     for (let index = 1; index <= 12; index++) {
-      await tree.flush(runOf(writeSome(model, random, 20 + Math.floor(random() * 300))), stateAt(index));
+      await tree.flush(
+        runOf(addRandomWrites(model, random, 20 + Math.floor(random() * 300))),
+        stateAt(index),
+      );
       await assertSameReads(tree, model, 1, random, 40);
       for (let i = 0; i < 20; i++) {
         const request = randomVersions(random, 1, model.revision);
         const page = await tree.versions(request);
         const expected = model.versions(request);
-        assert.equal(showAll(page.records), showAll(expected.records), `versions ${JSON.stringify(request)}`);
+        assert.equal(
+          formatRecords(page.records),
+          formatRecords(expected.records),
+          `versions ${JSON.stringify(request)}`,
+        );
         if (expected.more) assert.ok(page.more);
       }
     }
@@ -188,13 +203,13 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
       const model = new RecordModel();
       let compactRevision = 0;
       for (let index = 1; index <= 20; index++) {
-        await tree.flush(runOf(writeSome(model, random, 200)), stateAt(index));
+        await tree.flush(runOf(addRandomWrites(model, random, 200)), stateAt(index));
         if (index % 3 === 0) {
           compactRevision = model.revision - Math.floor(random() * 150);
           tree.compact(compactRevision);
         }
         await assertSameReads(tree, model, Math.max(1, compactRevision), random, 15);
-        assertAllowed(await allVersions(tree), model, compactRevision, `after flush ${index}`);
+        assertValidRecords(await allVersions(tree), model, compactRevision, `after flush ${index}`);
       }
       tree.compact(model.revision);
       await tree.checkpoint();
@@ -207,18 +222,18 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
     async ({ tree }) => {
       const random = seeded(3);
       const model = new RecordModel();
-      await tree.flush(runOf(writeSome(model, random, 400)), stateAt(1));
-      await tree.flush(runOf(writeSome(model, random, 300)), stateAt(2));
+      await tree.flush(runOf(addRandomWrites(model, random, 400)), stateAt(1));
+      await tree.flush(runOf(addRandomWrites(model, random, 300)), stateAt(2));
       const then = new RecordModel();
       for (const record of [...model.records].sort((a, b) => a.modRevision - b.modRevision)) then.add(record);
       const snapshot = await tree.snapshot();
       assert.equal(snapshot.applied, stateAt(2));
       const first = (await snapshot.next(500)).map(copyRecord);
       for (let index = 3; index < 12; index++) {
-        await tree.flush(runOf(writeSome(model, random, 200)), stateAt(index));
+        await tree.flush(runOf(addRandomWrites(model, random, 200)), stateAt(index));
         tree.compact(model.revision - 10);
       }
-      assertAllowed([...first, ...(await allOfSnapshot(snapshot, 700))], then, 0, 'snapshot');
+      assertValidRecords([...first, ...(await snapshotRecords(snapshot, 700))], then, 0, 'snapshot');
       snapshot.release();
     },
   );
@@ -228,11 +243,11 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
     async ({ tree, reopen }) => {
       const random = seeded(9);
       const model = new RecordModel();
-      await tree.flush(runOf(writeSome(model, random, 500)), stateAt(4));
+      await tree.flush(runOf(addRandomWrites(model, random, 500)), stateAt(4));
       await tree.checkpoint();
-      const before = showAll(await allVersions(tree));
+      const before = formatRecords(await allVersions(tree));
       const other = new RecordModel();
-      writeSome(other, random, 700);
+      addRandomWrites(other, random, 700);
       const failing = async function* (): AsyncGenerator<StoredRecord[], void, void> {
         yield other.records.slice(0, 100);
         throw new Error('the connection broke');
@@ -241,29 +256,32 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
         () => assert.unreachable('the stream failed'),
         (error: Error) => assert.match(error.message, 'the connection broke'),
       );
-      assert.equal(showAll(await allVersions(tree)), before);
+      assert.equal(formatRecords(await allVersions(tree)), before);
       await tree.install(stateAt(9), pagesOf(other.records, 64));
-      assert.equal(showAll(await allVersions(tree)), showAll(other.records));
+      assert.equal(formatRecords(await allVersions(tree)), formatRecords(other.records));
       await assertSameReads(tree, other, 1, random, 50);
       assert.equal(tree.durable, stateAt(9));
       const again = await reopen();
       assert.equal(again.durable, stateAt(9));
-      assert.equal(showAll(await allVersions(again)), showAll(other.records));
+      assert.equal(formatRecords(await allVersions(again)), formatRecords(other.records));
     },
   );
 
   withTree('a reopened tree holds exactly what `durable` says', async ({ tree, reopen }) => {
     const random = seeded(11);
     const model = new RecordModel();
-    await tree.flush(runOf(writeSome(model, random, 600)), stateAt(5));
+    await tree.flush(runOf(addRandomWrites(model, random, 600)), stateAt(5));
     await tree.checkpoint();
     assert.equal(tree.durable, stateAt(5));
-    const atFive = showAll(model.records);
-    await tree.flush(runOf(writeSome(model, random, 100)), stateAt(6));
+    const atFive = formatRecords(model.records);
+    await tree.flush(runOf(addRandomWrites(model, random, 100)), stateAt(6));
     const { durable } = tree;
     const again = await reopen();
     assert.equal(again.durable, durable);
-    assert.equal(showAll(await allVersions(again)), durable?.index === 6 ? showAll(model.records) : atFive);
+    assert.equal(
+      formatRecords(await allVersions(again)),
+      durable?.index === 6 ? formatRecords(model.records) : atFive,
+    );
     await again.flush(runOf([]), stateAt(7));
     await again.checkpoint();
     assert.equal(again.durable, stateAt(7), 'a flush of nothing moves the applied state all the same');
@@ -271,7 +289,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
 
   withTree('the statistics follow the content', async ({ tree }) => {
     const random = seeded(13);
-    await tree.flush(runOf(writeSome(new RecordModel(), random, 300)), stateAt(1));
+    await tree.flush(runOf(addRandomWrites(new RecordModel(), random, 300)), stateAt(1));
     const { recordCount, sizeBytes } = tree.stats();
     assert.ok(recordCount > 0 && recordCount <= 300 && sizeBytes >= 0);
   });

@@ -81,7 +81,7 @@ test('a payload up to the promised size fits an empty ring wherever its end is; 
   assert.throws(() => damaged.next(), /a frame of 1000 bytes/);
 });
 
-const PUTTER = `
+const PRODUCER_SOURCE = `
 import { workerData } from 'node:worker_threads';
 const { ByteRing } = await import(workerData.module);
 const ring = new ByteRing(workerData.buffer, 0, 128, 4096);
@@ -95,7 +95,7 @@ test('one thread puts in while another takes out', async () => {
   const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 4096);
   const frames = 20_000;
   const module = new URL('../../src/threads/byte_ring.js', import.meta.url).href;
-  const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(PUTTER)}`), {
+  const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(PRODUCER_SOURCE)}`), {
     workerData: { buffer, frames, module },
   });
   let failure: unknown;

@@ -16,7 +16,7 @@ import { test } from '../suite.ts';
 import { turns } from '../waiting.ts';
 
 const { clock } = realPorts();
-const NO_SERVICE = {
+const FAILING_SERVICE = {
   write: () => Promise.reject(new Error('no writes here')),
   get: () => {
     throw new KvError('CORRUPT', 'nothing can be read', { details: { file: 'f', offset: 3 } });
@@ -24,14 +24,14 @@ const NO_SERVICE = {
   scan: (): Promise<never> => Promise.reject(new KvError('COMPACTED', 'long ago')),
 };
 
-interface Lab {
+interface Fixture {
   readonly client: MailboxClient;
   readonly server: MailboxServer;
   readonly state: { closed: boolean; told: number };
   end(): void;
 }
 
-function lab(service: Partial<Service> = {}): Lab {
+function createFixture(service: Partial<Service> = {}): Fixture {
   const { port1, port2 } = new MessageChannel();
   const buffer = Mailbox.allocate();
   const handle: ReaderHandle = {
@@ -45,7 +45,7 @@ function lab(service: Partial<Service> = {}): Lab {
   const state = { closed: false, told: 0 };
   const client = new MailboxClient(handle, clock, () => state.closed);
   port2.on('message', (message: unknown) => client.handleMessage(message));
-  const whole = { ...NO_SERVICE, ...service } as Partial<Service> as Service;
+  const whole = { ...FAILING_SERVICE, ...service } as Partial<Service> as Service;
   const server = new MailboxServer(new Mailbox(buffer), port1, whole, () => state.told++);
   port1.on('message', (message: unknown) => server.handleMessage(message));
   return {
@@ -60,7 +60,7 @@ function lab(service: Partial<Service> = {}): Lab {
 }
 
 test('a request that nobody answers times out; a write says that it may have been applied', () => {
-  const { client, end } = lab();
+  const { client, end } = createFixture();
   const write = failureOfSync(() => client.callSync(REQUEST.WRITE, new Uint8Array(5), decodeResult, 20));
   assert.is(write.code, 'TIMEOUT');
   assert.ok(write.maybeApplied);
@@ -71,7 +71,7 @@ test('a request that nobody answers times out; a write says that it may have bee
 });
 
 test('an answer that comes after the time-out is dropped', async () => {
-  const { client, server, state, end } = lab({
+  const { client, server, state, end } = createFixture({
     write: async () => ({ type: 'put', revision: 9 }) as CommandResult,
   });
   failureOfSync(() => client.callSync(REQUEST.WRITE, new Uint8Array(5), decodeResult, 10));
@@ -87,7 +87,7 @@ test('an answer that comes after the time-out is dropped', async () => {
 });
 
 test('what waits is bounded; the end of the store settles all of it', async () => {
-  const { client, state, end } = lab();
+  const { client, state, end } = createFixture();
   const piece = new Uint8Array(100_000);
   const waiting: Promise<KvError>[] = [];
   let overloaded = 0;
@@ -112,7 +112,7 @@ test('what waits is bounded; the end of the store settles all of it', async () =
 
 test('what waited for room goes on in its order when there is some, large ones too', async () => {
   const seen: number[] = [];
-  const { client, server, end } = lab({
+  const { client, server, end } = createFixture({
     write: async (command) => {
       seen.push(command[0]!);
       return { type: 'put', revision: seen.length } as CommandResult;
@@ -143,7 +143,7 @@ test('what waited for room goes on in its order when there is some, large ones t
 });
 
 test('failures come over with code and details; unknown kinds and malformed bytes are refused', async () => {
-  const { client, server, end } = lab();
+  const { client, server, end } = createFixture();
   const kinds: [number, Uint8Array][] = [
     [REQUEST.WRITE, new Uint8Array(3)],
     [REQUEST.GET, Uint8Array.of(2, 0, 0, 1, 65)],
@@ -165,7 +165,9 @@ test('failures come over with code and details; unknown kinds and malformed byte
 });
 
 test('a reply that is not what was asked for fails the request', async () => {
-  const { client, server, end } = lab({ write: async () => ({ type: 'put', revision: 9 }) as CommandResult });
+  const { client, server, end } = createFixture({
+    write: async () => ({ type: 'put', revision: 9 }) as CommandResult,
+  });
   const odd = failureOf(
     client.call(
       REQUEST.WRITE,

@@ -19,7 +19,7 @@ const encoder = new TextEncoder();
 let tree: 'tables' | 'rocksdb' = 'tables';
 
 /** Builds a reader thread module whose default export runs `body` with `reader` and `args` in scope. */
-function code(body: string): URL {
+function readerModule(body: string): URL {
   const text = `const text = (bytes) => bytes === undefined ? undefined : Buffer.from(bytes).toString();
 const failure = (run) => { try { run(); return 'nothing'; } catch (error) { return error.code; } };
 export default async function (reader, args) { ${body} }`;
@@ -62,7 +62,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     withStore(async (store) => {
       const { revision } = await store.put('a', 'one');
       const result = await store.readers[0]!.run<{ readonly before: string[]; readonly during: string }>(
-        code(`
+        readerModule(`
         const codeOf = (promise) => promise.then(() => 'nothing', (error) => error.code);
         const { store } = reader;
         const signal = AbortSignal.abort();
@@ -84,7 +84,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       await store.put('a', 'one');
       const { revision } = await store.put('b', 'two', { ttlMs: 1_000_000 });
       const result = await store.readers[0]!.run<Seen>(
-        code(`
+        readerModule(`
         const entry = reader.getEntry('b');
         const put = reader.putSync('c', 'three');
         const later = await reader.put(new Uint8Array([99]), new Uint8Array([52]), { ttlMs: 5000 });
@@ -135,7 +135,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
           put: number;
           back: Uint8Array;
         }>(
-          code(`
+          readerModule(`
           const older = reader.at(args).get('early');
           const large = new Uint8Array(3_000_000).fill(9);
           const [put] = await Promise.all([reader.put('large', large), reader.put('after', '1'), reader.put('after', '2')]);
@@ -160,7 +160,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     withStore(async (store) => {
       for (let i = 0; i < 1200; i++) await store.put(`k${String(i).padStart(5, '0')}`, `v${i}`);
       const result = await store.readers[0]!.run<Record<string, unknown>>(
-        code(`
+        readerModule(`
         const keys = (options, from = reader) => [...from.scan(options)].map((entry) => text(entry.key));
         const snapshot = reader.snapshot();
         const scan = reader.scan({ prefix: 'k' });
@@ -196,7 +196,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       async (store) => {
         for (let i = 0; i < 5; i++) await store.put('a', `${i}`);
         const codes = await store.readers[0]!.run(
-          code(`
+          readerModule(`
           return [
             failure(() => reader.get('')), failure(() => reader.get('x'.repeat(200))), failure(() => reader.get(7)),
             failure(() => reader.putSync('a', 5)), failure(() => reader.putSync('a', 'x'.repeat(2000))), failure(() => reader.putSync('a', '1', { ttlMs: -1 })),
@@ -221,7 +221,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
           'INVALID_ARGUMENT',
         ]);
         const watch = await store.readers[0]!.run(
-          code(
+          readerModule(
             `try { for await (const event of reader.store.watch({ key: 'a' })) return event; } catch (error) { return error.code; }`,
           ),
         );
@@ -233,21 +233,27 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
   test('what the code throws comes back; a module that is none, or has no function, says so', () =>
     withStore(async (store) => {
       const [thread] = store.readers;
-      const error = await thread!.run(code(`throw new RangeError('mine');`)).then(
+      const error = await thread!.run(readerModule(`throw new RangeError('mine');`)).then(
         () => undefined,
         (thrown: unknown) => thrown,
       );
       assert.ok(error instanceof RangeError && error.message === 'mine');
-      assert.is(await codeOrMessageOf(thread!.run(code('reader.at(12345);'))), 'FUTURE_REVISION');
+      assert.is(await codeOrMessageOf(thread!.run(readerModule('reader.at(12345);'))), 'FUTURE_REVISION');
       assert.is(
         await codeOrMessageOf(thread!.run('data:text/javascript,export default 5')),
         'INVALID_ARGUMENT',
       );
       assert.is(await codeOrMessageOf(thread!.run('./relative.js')), 'INVALID_ARGUMENT');
       assert.match(await codeOrMessageOf(thread!.run('file:///nowhere/at/all.js')), /Cannot find module/);
-      assert.match(await codeOrMessageOf(thread!.run(code('return () => 1;'))), /could not be cloned/);
-      assert.match(await codeOrMessageOf(thread!.run(code('return 1;'), () => 1)), /could not be cloned/);
-      assert.is(await thread!.run(code('return args + 1;'), 41), 42);
+      assert.match(
+        await codeOrMessageOf(thread!.run(readerModule('return () => 1;'))),
+        /could not be cloned/,
+      );
+      assert.match(
+        await codeOrMessageOf(thread!.run(readerModule('return 1;'), () => 1)),
+        /could not be cloned/,
+      );
+      assert.is(await thread!.run(readerModule('return args + 1;'), 41), 42);
     }));
 
   test('a thread that ends in the middle of its work fails its runs, frees its place, and is replaced', () =>
@@ -256,22 +262,24 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       const [thread] = store.readers;
       assert.not(thread!.running);
       await thread!.terminate();
-      assert.is(await codeOrMessageOf(thread!.run(code('process.exit(3);'))), 'UNAVAILABLE');
-      const busy = codeOrMessageOf(thread!.run(code('for (;;) reader.get("a");')));
+      assert.is(await codeOrMessageOf(thread!.run(readerModule('process.exit(3);'))), 'UNAVAILABLE');
+      const busy = codeOrMessageOf(thread!.run(readerModule('for (;;) reader.get("a");')));
       await thread!.terminate();
       assert.is(await busy, 'UNAVAILABLE');
       assert.not(thread!.running);
       // Terminate the thread at various points, from before it starts until it is reading.
       for (let turns = 0; turns < 40; turns += 8) {
-        const early = codeOrMessageOf(thread!.run(code('for (;;) reader.get("a");')));
+        const early = codeOrMessageOf(thread!.run(readerModule('for (;;) reader.get("a");')));
         for (let i = 0; i < turns; i++) await store.put('a', '1');
         await thread!.terminate();
         assert.is(await early, 'UNAVAILABLE');
       }
-      assert.is(await thread!.run(code('return text(reader.get("a"));')), '1');
+      assert.is(await thread!.run(readerModule('return text(reader.get("a"));')), '1');
       assert.is(
         await codeOrMessageOf(
-          thread!.run(code('setImmediate(() => { throw new Error("late"); }); await new Promise(() => {});')),
+          thread!.run(
+            readerModule('setImmediate(() => { throw new Error("late"); }); await new Promise(() => {});'),
+          ),
         ),
         'UNAVAILABLE',
       );
@@ -306,7 +314,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
             () => thread!.handle(),
             (error: unknown) => error instanceof KvError && error.code === 'LOCKED',
           );
-          assert.is(await codeOrMessageOf(thread!.run(code('return 1;'))), 'LOCKED');
+          assert.is(await codeOrMessageOf(thread!.run(readerModule('return 1;'))), 'LOCKED');
         }
         // The reader slot is freed by thread exit in the first round, and by closing the reader in the
         // second.
@@ -314,9 +322,11 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
         let again: unknown;
         while (again === undefined) {
           await new Promise((resolve) => setImmediate(resolve));
-          again = await thread!.run(code('return text(reader.get("own"));')).catch((error: unknown) => {
-            assert.ok(error instanceof KvError && error.code === 'LOCKED');
-          });
+          again = await thread!
+            .run(readerModule('return text(reader.get("own"));'))
+            .catch((error: unknown) => {
+              assert.ok(error instanceof KvError && error.code === 'LOCKED');
+            });
         }
         assert.is(again, close ? 'x' : 'y');
         await thread!.terminate();
@@ -332,14 +342,14 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     const store = await open({ path, readers: 3, config: { storage: { durability: 'os', tree } } });
     await store.put('a', '1');
     const [first, second, third] = store.readers;
-    const spinning = codeOrMessageOf(first!.run(code('for (;;) reader.get("a");')));
-    const asking = codeOrMessageOf(second!.run(code('for (;;) reader.get("absent");')));
+    const spinning = codeOrMessageOf(first!.run(readerModule('for (;;) reader.get("a");')));
+    const asking = codeOrMessageOf(second!.run(readerModule('for (;;) reader.get("absent");')));
     assert.is(await second!.running, true);
     const handle = third!.handle();
     await store.close();
     assert.ok(['CLOSED', 'UNAVAILABLE'].includes(await spinning));
     assert.ok(['CLOSED', 'UNAVAILABLE'].includes(await asking));
-    assert.is(await codeOrMessageOf(first!.run(code('return 1;'))), 'CLOSED');
+    assert.is(await codeOrMessageOf(first!.run(readerModule('return 1;'))), 'CLOSED');
     assert.throws(() => third!.handle(), /closed/);
     handle.port.close();
     rmSync(path, { recursive: true, force: true });
@@ -355,7 +365,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     await store.close();
     store = await open({ path, readers: 1, config });
     const seen = await store.readers[0]!.run(
-      code('return [reader.revision, ...[0, 15, 29].map((i) => reader.get("k" + i)?.[5])];'),
+      readerModule('return [reader.revision, ...[0, 15, 29].map((i) => reader.get("k" + i)?.[5])];'),
     );
     assert.equal(seen, [revision, 0, 15, 29]);
     await store.close();
@@ -367,7 +377,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       async (store) => {
         const word = new Int32Array(new SharedArrayBuffer(4));
         const put = store.readers[0]!.run<number>(
-          code(`
+          readerModule(`
           const put = reader.put('w', '1');
           Atomics.wait(args, 0, 0);
           // The list of memtables has changed meanwhile, so this looks for messages.
@@ -395,7 +405,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       const values = async () =>
         (await store.getMany(keys)).map((value) => value && Buffer.from(value).toString());
       assert.equal(await values(), wanted);
-      await Promise.all(store.readers.map((thread) => thread.run(code('return 1;'))));
+      await Promise.all(store.readers.map((thread) => thread.run(readerModule('return 1;'))));
       assert.equal(await values(), wanted);
       assert.equal(await store.getMany([]), []);
       assert.is(await codeOrMessageOf(store.getMany(['a', ''])), 'INVALID_ARGUMENT');

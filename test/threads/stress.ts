@@ -10,11 +10,11 @@ import { type EmbeddedStore, open } from '../../src/embedded.ts';
 import { KvError } from '../../src/errors.ts';
 import type { ReaderThread } from '../../src/threads/reader_thread.ts';
 import type { StressArgs } from './stress_reader.ts';
-import { keyOf, pairOf, stressValue, WORD, WORDS } from './stress_schedule.ts';
+import { keyOf, pairOf, stressValue, WORD, WORD_COUNT } from './stress_schedule.ts';
 
-const MODULE = new URL('./stress_reader.js', import.meta.url);
+const READER_MODULE = new URL('./stress_reader.js', import.meta.url);
 /** The number of transactions in flight at a time. */
-const WINDOW = 32;
+const MAX_IN_FLIGHT = 32;
 
 export interface StressOptions {
   /** The minimum duration. The test runs up to ten times as long to reach `minGets` reads. */
@@ -58,7 +58,7 @@ export async function stress(options: StressOptions): Promise<StressReport> {
 }
 
 async function run(store: EmbeddedStore, options: StressOptions): Promise<StressReport> {
-  const words = new Int32Array(new SharedArrayBuffer(4 * WORDS));
+  const words = new Int32Array(new SharedArrayBuffer(4 * WORD_COUNT));
   const { revision } = await store.put('first', '');
   const report: StressReport = {
     gets: 0,
@@ -114,7 +114,7 @@ async function run(store: EmbeddedStore, options: StressOptions): Promise<Stress
 async function keepReading(thread: ReaderThread, args: StressArgs, isOver: () => boolean): Promise<void> {
   while (!isOver()) {
     try {
-      await thread.run(MODULE, args);
+      await thread.run(READER_MODULE, args);
     } catch (error) {
       if (!(error instanceof KvError && error.code === 'UNAVAILABLE' && error.cause === undefined))
         throw error;
@@ -133,7 +133,7 @@ async function write(
   let revision = before;
   while (!isOver()) {
     const window: Promise<void>[] = [];
-    for (let i = 0; i < WINDOW; i++) {
+    for (let i = 0; i < MAX_IN_FLIGHT; i++) {
       const wanted = ++revision;
       const pair = pairOf(wanted);
       Atomics.store(words, WORD.BEGUN, wanted);
@@ -148,7 +148,7 @@ async function write(
       );
     }
     await Promise.all(window);
-    report.writes += WINDOW;
+    report.writes += MAX_IN_FLIGHT;
     await new Promise((resolve) => setImmediate(resolve));
   }
 }

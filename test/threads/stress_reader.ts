@@ -4,7 +4,7 @@
  */
 import { KvError } from '../../src/errors.ts';
 import type { Reader, ReaderSnapshot } from '../../src/threads/reader.ts';
-import { checkValue, keyOf, newestOf, PAIRS, WORD } from './stress_schedule.ts';
+import { checkValue, keyOf, newestRevisionOf, PAIRS, WORD } from './stress_schedule.ts';
 
 export interface StressArgs {
   /** Shared flags and counters, indexed by `WORD`. */
@@ -18,7 +18,7 @@ const READS_PER_TURN = 400;
 class Checker {
   readonly #reader: Reader;
   readonly #words: Int32Array;
-  readonly #first: number;
+  readonly #firstRevision: number;
   readonly #seen = new Array<number>(PAIRS * 2).fill(0);
   #seenRevision = 0;
   #seed: number;
@@ -26,7 +26,7 @@ class Checker {
   constructor(reader: Reader, { words, firstRevision, seed }: StressArgs) {
     this.#reader = reader;
     this.#words = new Int32Array(words);
-    this.#first = firstRevision;
+    this.#firstRevision = firstRevision;
     this.#seed = seed;
   }
 
@@ -36,20 +36,23 @@ class Checker {
 
   turn(): void {
     for (let i = 0; i < READS_PER_TURN && !this.stopped; i++) {
-      const dice = this.#below(100);
-      if (dice < 80) this.#get(this.#below(2) === 0 ? 0 : this.#below(PAIRS));
-      else if (dice < 98) this.#pairs();
+      const dice = this.#randomInt(100);
+      if (dice < 80) this.#get(this.#randomInt(2) === 0 ? 0 : this.#randomInt(PAIRS));
+      else if (dice < 98) this.#checkPairs();
       else this.#scan();
     }
   }
 
   #get(pair: number): void {
-    const half = this.#below(2) === 0 ? 0 : 1;
+    const half = this.#randomInt(2) === 0 ? 0 : 1;
     const acknowledged = Atomics.load(this.#words, WORD.ACKNOWLEDGED);
     const entry = this.#reader.getEntry(keyOf(pair, half));
     const begun = Atomics.load(this.#words, WORD.BEGUN);
     Atomics.add(this.#words, WORD.GETS, 1);
-    const least = Math.max(newestOf(pair, acknowledged, this.#first), this.#seen[pair * 2 + half]!);
+    const least = Math.max(
+      newestRevisionOf(pair, acknowledged, this.#firstRevision),
+      this.#seen[pair * 2 + half]!,
+    );
     if (entry === undefined) {
       if (least > 0) throw new Error(`${keyOf(pair, half)} is missing, ${least} was acknowledged`);
       return;
@@ -77,13 +80,13 @@ class Checker {
    * Reads both keys of random pairs from one snapshot. They must reflect exactly the transactions up to its
    * revision.
    */
-  #pairs(): void {
+  #checkPairs(): void {
     const snapshot = this.#snapshot();
     Atomics.add(this.#words, WORD.SNAPSHOTS, 1);
     try {
       for (let i = 0; i < 3; i++) {
-        const pair = this.#below(PAIRS);
-        const wanted = newestOf(pair, snapshot.revision, this.#first);
+        const pair = this.#randomInt(PAIRS);
+        const wanted = newestRevisionOf(pair, snapshot.revision, this.#firstRevision);
         for (const half of [0, 1] as const) {
           const value = snapshot.get(keyOf(pair, half));
           const named = value === undefined ? 0 : checkValue(value, pair, half);
@@ -94,19 +97,19 @@ class Checker {
         }
       }
     } catch (error) {
-      this.#compacted(error, snapshot);
+      this.#acceptCompacted(error, snapshot);
     }
   }
 
   #scan(): void {
     const snapshot = this.#snapshot();
     Atomics.add(this.#words, WORD.SCANS, 1);
-    const from = this.#below(PAIRS);
-    const reverse = this.#below(2) === 0;
-    const limit = 1 + this.#below(30);
+    const from = this.#randomInt(PAIRS);
+    const reverse = this.#randomInt(2) === 0;
+    const limit = 1 + this.#randomInt(30);
     const wanted: string[] = [];
     for (let pair = 0; pair < PAIRS; pair++) {
-      if (pair < from || newestOf(pair, snapshot.revision, this.#first) === 0) continue;
+      if (pair < from || newestRevisionOf(pair, snapshot.revision, this.#firstRevision) === 0) continue;
       wanted.push(keyOf(pair, 0), keyOf(pair, 1));
     }
     if (reverse) wanted.reverse();
@@ -117,27 +120,27 @@ class Checker {
         keys.push(name);
         const pair = Number(name.slice(5, 8));
         const named = checkValue(value, pair, name.endsWith('1') ? 1 : 0);
-        if (named !== modRevision || named !== newestOf(pair, snapshot.revision, this.#first))
+        if (named !== modRevision || named !== newestRevisionOf(pair, snapshot.revision, this.#firstRevision))
           throw new Error(`a scan at ${snapshot.revision} shows ${name} of ${named}`);
       }
       const expected = wanted.slice(0, limit).join();
       if (keys.join() !== expected)
         throw new Error(`a scan at ${snapshot.revision} gave ${keys}, not ${expected}`);
     } catch (error) {
-      this.#compacted(error, snapshot);
+      this.#acceptCompacted(error, snapshot);
     }
   }
 
   /**
    * Accepts a COMPACTED error only if the snapshot's revision really is compacted. Rethrows any other error.
    */
-  #compacted(error: unknown, snapshot: ReaderSnapshot): void {
+  #acceptCompacted(error: unknown, snapshot: ReaderSnapshot): void {
     if (!(error instanceof KvError && error.code === 'COMPACTED')) throw error;
     if (Number(error.details['compactRevision']) <= snapshot.revision) throw error;
     Atomics.add(this.#words, WORD.COMPACTED, 1);
   }
 
-  #below(limit: number): number {
+  #randomInt(limit: number): number {
     this.#seed = (Math.imul(this.#seed, 1103515245) + 12345) >>> 0;
     return (this.#seed >>> 8) % limit;
   }

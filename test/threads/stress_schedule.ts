@@ -17,7 +17,7 @@ export const WORD = {
   SCANS: 5,
   COMPACTED: 6,
 } as const;
-export const WORDS = 7;
+export const WORD_COUNT = 7;
 const HEADER_BYTES = 16;
 
 /** Returns the key pair that a revision writes. Pair 0 is hot. */
@@ -27,7 +27,7 @@ export function pairOf(revision: number): number {
 }
 
 /** Returns the pair's newest revision at or below `revision`, or 0 if there is none. */
-export function newestOf(pair: number, revision: number, firstRevision: number): number {
+export function newestRevisionOf(pair: number, revision: number, firstRevision: number): number {
   for (let at = revision; at >= firstRevision; at--) if (pairOf(at) === pair) return at;
   return 0;
 }

@@ -53,7 +53,7 @@ test('one line warns of ports that other machines reach without TLS', () => {
   const warned = (input: ConfigInput, clientListen = '0.0.0.0:1', peerListen = '10.0.0.1:2'): string[] => {
     const logger = new RecordedLogger();
     warnOfInsecurePorts(parseConfig(input), { clientListen, peerListen }, logger);
-    return logger.of('warn');
+    return logger.messagesAt('warn');
   };
   assert.match(warned({})[0]!, /^other machines can connect without TLS to 0\.0\.0\.0:1, 10\.0\.0\.1:2: /);
   assert.match(warned({ tls: files })[0]!, /to 10\.0\.0\.1:2: /);

@@ -11,23 +11,23 @@ import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { startOneServer } from '../api/conformance/one_server.ts';
-import { Etcdctl, seen } from '../api/grpc/etcdctl.ts';
+import { startTestServer } from '../api/conformance/one_server.ts';
+import { Etcdctl, waitForOutput } from '../api/grpc/etcdctl.ts';
 import { findBinary, requireBinaries } from '../binaries.ts';
 import { testCertificates } from '../certificates.ts';
-import { endAll } from '../end_to_end/processes.ts';
+import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 
 const certificates = testCertificates();
 const { ca, client, server: shown, directory } = certificates;
 const [certFile, keyFile] = [join(directory, 'in-use.pem'), join(directory, 'in-use-key.pem')];
-const use = ({ certificate, key }: typeof shown): void => {
+const installCertificate = ({ certificate, key }: typeof shown): void => {
   copyFileSync(certificate, certFile);
   copyFileSync(key, keyFile);
 };
-use(shown);
-const node = await startOneServer({ tls: { certFile, keyFile, trustedCaFile: ca.certificate } });
+installCertificate(shown);
+const node = await startTestServer({ tls: { certFile, keyFile, trustedCaFile: ca.certificate } });
 const binaries = requireBinaries(['etcdctl']);
 const run = promisify(execFile);
 const pem = { ca: ca.certificatePem, cert: client.certificatePem, key: client.keyPem };
@@ -66,17 +66,17 @@ if (binaries !== undefined) {
   });
 
   test('a watch of etcdctl goes on when certificates are replaced', async () => {
-    const watch = as(client).running(['watch', 'w', '--prefix']);
+    const watch = as(client).runInBackground(['watch', 'w', '--prefix']);
     await eventually('the watch has begun', async () => {
       await as(client).lines(['put', 'w0', 'first']);
       return /first/.test(watch.out()) ? true : undefined;
     });
-    use(certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
+    installCertificate(certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
     await eventually('the new certificate is shown', async () =>
-      (await certificateShown()) === 'server-2' ? true : undefined,
+      (await presentedCertificate()) === 'server-2' ? true : undefined,
     );
     await as(client).lines(['put', 'w1', 'second']);
-    await seen('the watch has gone on', watch, /second/);
+    await waitForOutput('the watch has gone on', watch, /second/);
     watch.child.kill();
     await watch.ended;
   });
@@ -118,7 +118,7 @@ function get(agent: Agent): Promise<{ status: number | undefined; connection: st
   });
 }
 
-function certificateShown(): Promise<string> {
+function presentedCertificate(): Promise<string> {
   const [host, port] = node.tcp.split(':');
   return new Promise((resolve, reject) => {
     const socket = connectTls({ host: host!, port: Number(port), ...pem }, () => {
@@ -137,7 +137,7 @@ test('connections of HTTP/1.1 and HTTP/2 are asked to end when certificates chan
   session.on('goaway', () => {
     isAskedToLeave = true;
   });
-  use(certificates.issue('server-3', { usage: 'server', hosts: ['127.0.0.1'] }));
+  installCertificate(certificates.issue('server-3', { usage: 'server', hosts: ['127.0.0.1'] }));
   const closing = await eventually('HTTP/1.1 ends its connection', async () => {
     const { status, connection } = await get(agent);
     assert.is(status, 200);
@@ -153,6 +153,6 @@ test('connections of HTTP/1.1 and HTTP/2 are asked to end when certificates chan
 test.after(async () => {
   await node.stop();
   certificates.remove();
-  await endAll();
+  await killAll();
 });
 test.run();

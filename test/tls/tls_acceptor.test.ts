@@ -17,8 +17,8 @@ const credentials = new TlsCredentials({
   ports: realPorts(),
   logger: silentLogger,
 });
-const refusals: string[] = [];
-let takesPlain = true;
+const rejections: string[] = [];
+let acceptsPlaintext = true;
 const accept = (stream: Socket, taken: Socket): void => {
   const way = stream instanceof TLSSocket ? `tls ${stream.alpnProtocol}` : `plain ${stream === taken}`;
   stream.on('data', (bytes) => stream.end(`${way} ${bytes}`));
@@ -27,19 +27,19 @@ const acceptorOf = (plain: boolean): TlsAcceptor =>
   new TlsAcceptor({
     credentials,
     clientCertificates: 'no',
-    takesPlain: plain,
+    acceptsPlain: plain,
     handshakeTimeoutMs: 1_000,
     protocols: ['h2', 'http/1.1'],
     accept,
-    onRejected: (reason) => refusals.push(reason),
+    onRejected: (reason) => rejections.push(reason),
   });
 const [both, only] = [acceptorOf(true), acceptorOf(false)];
-const listener = createServer((socket) => (takesPlain ? both : only).handleConnection(socket));
+const listener = createServer((socket) => (acceptsPlaintext ? both : only).handleConnection(socket));
 listener.listen(0, '127.0.0.1');
 await once(listener, 'listening');
 const { port } = listener.address() as AddressInfo;
 
-async function answer(socket: Socket): Promise<string> {
+async function roundTrip(socket: Socket): Promise<string> {
   let text = '';
   socket.on('data', (bytes) => {
     text += bytes;
@@ -54,23 +54,23 @@ async function answer(socket: Socket): Promise<string> {
   return text;
 }
 const overTls = (options: ConnectionOptions = {}): Promise<string> =>
-  answer(connect({ host: '127.0.0.1', port, ca: ca.certificatePem, ...options }));
+  roundTrip(connect({ host: '127.0.0.1', port, ca: ca.certificatePem, ...options }));
 
 test('both kinds are told apart by their first bytes, and ALPN chooses the protocol', async () => {
   assert.match(await overTls(), /^tls false h/);
   assert.match(await overTls({ ALPNProtocols: ['http/1.1', 'h2'] }), /^tls h2 h/);
-  assert.match(await answer(connectPlain(port, '127.0.0.1')), /^plain true h/);
+  assert.match(await roundTrip(connectPlain(port, '127.0.0.1')), /^plain true h/);
 });
 
 test('TLS 1.2 is refused', async () => {
   assert.match(await overTls({ maxVersion: 'TLSv1.2' }), /protocol version/);
-  assert.match(refusals.pop() ?? '', /UNSUPPORTED_PROTOCOL/);
+  assert.match(rejections.pop() ?? '', /UNSUPPORTED_PROTOCOL/);
 });
 
 test('a plain connection is refused where only TLS is taken', async () => {
-  takesPlain = false;
-  assert.match(await answer(connectPlain(port, '127.0.0.1')), /^$|ECONNRESET|EPIPE/);
-  assert.equal(refusals.splice(0), ['a connection without TLS']);
+  acceptsPlaintext = false;
+  assert.match(await roundTrip(connectPlain(port, '127.0.0.1')), /^$|ECONNRESET|EPIPE/);
+  assert.equal(rejections.splice(0), ['a connection without TLS']);
 });
 
 test.after(() => {

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConnectOptions, connect } from '../../src/index.ts';
 import type { TlsOptions } from '../../src/tls/tls_options.ts';
-import { startOneServer } from '../api/conformance/one_server.ts';
+import { startTestServer } from '../api/conformance/one_server.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
@@ -18,22 +18,22 @@ import { eventually } from '../waiting.ts';
 
 const DAY_MS = 86_400_000;
 const certificates = testCertificates();
-const strangers = testCertificates();
+const untrustedCertificates = testCertificates();
 const { ca, client, server, directory, revoked, revocationList } = certificates;
-const inUse = {
+const activeFiles = {
   certFile: join(directory, 'in-use.pem'),
   keyFile: join(directory, 'in-use-key.pem'),
   trustedCaFile: join(directory, 'in-use-ca.pem'),
 };
-const replace = ({ certificate, key }: CertificateFiles): void => {
-  copyFileSync(certificate, inUse.certFile);
-  copyFileSync(key, inUse.keyFile);
+const installCertificate = ({ certificate, key }: CertificateFiles): void => {
+  copyFileSync(certificate, activeFiles.certFile);
+  copyFileSync(key, activeFiles.keyFile);
 };
-replace(server);
-copyFileSync(ca.certificate, inUse.trustedCaFile);
+installCertificate(server);
+copyFileSync(ca.certificate, activeFiles.trustedCaFile);
 const logger = new RecordedLogger();
-const node = await startOneServer({ tls: { ...inUse, crlFile: revocationList } }, logger);
-const both = await startOneServer({
+const node = await startTestServer({ tls: { ...activeFiles, crlFile: revocationList } }, logger);
+const mixedModeNode = await startTestServer({
   tls: {
     certFile: server.certificate,
     keyFile: server.key,
@@ -43,56 +43,62 @@ const both = await startOneServer({
   },
 });
 
-const as = ({ certificate: certFile, key: keyFile }: CertificateFiles): TlsOptions => ({
+const tlsOptionsFor = ({ certificate: certFile, key: keyFile }: CertificateFiles): TlsOptions => ({
   caFile: ca.certificate,
   certFile,
   keyFile,
 });
-const opened = (tls: ConnectOptions['tls'], endpoint = node.tcp): Promise<Store> =>
+const connectClient = (tls: ConnectOptions['tls'], endpoint = node.tcp): Promise<Store> =>
   connect({ endpoints: [endpoint], tls, timeoutMs: 5_000 });
-const refusal = async (tls: ConnectOptions['tls'], endpoint = node.tcp): Promise<string> => {
-  const { code, message } = await failureOf(opened(tls, endpoint));
+const connectError = async (tls: ConnectOptions['tls'], endpoint = node.tcp): Promise<string> => {
+  const { code, message } = await failureOf(connectClient(tls, endpoint));
   return `${code} ${message}`;
 };
 
 test('a client with a certificate reads and writes, by files or by PEM', async () => {
-  await using store = await opened(as(client));
+  await using store = await connectClient(tlsOptionsFor(client));
   await store.put('a', 'b');
   const { certificatePem: cert, keyPem: key } = client;
-  await using other = await opened({ ca: ca.certificatePem, cert, key }, `https://${node.tcp}`);
+  await using other = await connectClient({ ca: ca.certificatePem, cert, key }, `https://${node.tcp}`);
   assert.equal(await other.get('a'), new Uint8Array(Buffer.from('b')));
 });
 
 test('whoever is refused is told why, at once', async () => {
   const expired = certificates.issue('old', { nowMs: Date.now() - 100 * DAY_MS, days: 10 });
   const startedMs = performance.now();
-  assert.match(await refusal({ caFile: ca.certificate }), /^AUTH_FAILED the node wants a certificate/);
-  assert.match(await refusal(as(revoked)), /^AUTH_FAILED .*"bob": CERT_REVOKED/);
-  assert.match(await refusal(as(expired)), /^AUTH_FAILED .*"old": CERT_HAS_EXPIRED/);
-  assert.match(await refusal(as(strangers.client)), /^AUTH_FAILED .*"ann": UNABLE_TO/);
-  assert.match(await refusal(as(server)), /^AUTH_FAILED .*INVALID_PURPOSE/);
-  assert.match(await refusal(undefined), /^UNSUPPORTED the node takes connections over TLS only/);
-  assert.match(await refusal(true), /^AUTH_FAILED the node's certificate is not trusted/);
+  assert.match(await connectError({ caFile: ca.certificate }), /^AUTH_FAILED the node wants a certificate/);
+  assert.match(await connectError(tlsOptionsFor(revoked)), /^AUTH_FAILED .*"bob": CERT_REVOKED/);
+  assert.match(await connectError(tlsOptionsFor(expired)), /^AUTH_FAILED .*"old": CERT_HAS_EXPIRED/);
   assert.match(
-    await refusal({ ...as(client), serverName: 'other.example' }),
+    await connectError(tlsOptionsFor(untrustedCertificates.client)),
+    /^AUTH_FAILED .*"ann": UNABLE_TO/,
+  );
+  assert.match(await connectError(tlsOptionsFor(server)), /^AUTH_FAILED .*INVALID_PURPOSE/);
+  assert.match(await connectError(undefined), /^UNSUPPORTED the node takes connections over TLS only/);
+  assert.match(await connectError(true), /^AUTH_FAILED the node's certificate is not trusted/);
+  assert.match(
+    await connectError({ ...tlsOptionsFor(client), serverName: 'other.example' }),
     /^AUTH_FAILED .*not for the host/,
   );
   // The rejections must be quick: each attempt would take five seconds if it timed out.
   assert.ok(performance.now() - startedMs < 8_000);
-  const plain = await startOneServer();
-  assert.match(await refusal({ caFile: ca.certificate }, plain.tcp), /^UNSUPPORTED .*does not speak TLS/);
+  const plain = await startTestServer();
+  assert.match(
+    await connectError({ caFile: ca.certificate }, plain.tcp),
+    /^UNSUPPORTED .*does not speak TLS/,
+  );
   await plain.stop();
 });
 
 test('options that contradict each other are refused', async () => {
-  assert.match(await refusal({ caFile: 'a', ca: 'b' }), /^INVALID_ARGUMENT tls takes ca or caFile/);
-  assert.match(await refusal({ cert: 'b' }), /^INVALID_ARGUMENT .*go together/);
+  assert.match(await connectError({ caFile: 'a', ca: 'b' }), /^INVALID_ARGUMENT tls takes ca or caFile/);
+  assert.match(await connectError({ cert: 'b' }), /^INVALID_ARGUMENT .*go together/);
   assert.match(
-    await refusal({ ca: 'no certificate', cert: 'a', key: 'b' }),
+    await connectError({ ca: 'no certificate', cert: 'a', key: 'b' }),
     /^INVALID_ARGUMENT .*can't be used/,
   );
-  assert.match(await refusal(true, `http://${node.tcp}`), /^INVALID_ARGUMENT .*tls says otherwise/);
-  assert.match(await refusal({ caFile: join(directory, 'none.pem') }), /^CONFIG_INVALID .*none\.pem/);
+  assert.match(await connectError(true, `http://${node.tcp}`), /^INVALID_ARGUMENT .*tls says otherwise/);
+  assert.match(await connectError({ caFile: join(directory, 'none.pem') }), /^CONFIG_INVALID .*none\.pem/);
 });
 
 test('a client without a certificate does not get in with the session of its refusal', async () => {
@@ -120,11 +126,15 @@ test('a client without a certificate does not get in with the session of its ref
 });
 
 test('with mode both plain clients are served beside those with TLS', async () => {
-  await using plain = await opened(undefined, both.tcp);
-  await using anonymous = await opened({ caFile: ca.certificate }, both.tcp);
-  await using named = await opened(as(client), both.tcp);
+  await using plain = await connectClient(undefined, mixedModeNode.tcp);
+  await using anonymous = await connectClient({ caFile: ca.certificate }, mixedModeNode.tcp);
+  await using named = await connectClient(tlsOptionsFor(client), mixedModeNode.tcp);
   for (const store of [plain, anonymous, named]) await store.put('k', 'v');
-  assert.match(await refusal(as(strangers.client), both.tcp), /^AUTH_FAILED/, 'what is shown is checked');
+  assert.match(
+    await connectError(tlsOptionsFor(untrustedCertificates.client), mixedModeNode.tcp),
+    /^AUTH_FAILED/,
+    'what is shown is checked',
+  );
 });
 
 test('calls of one turn leave together', async () => {
@@ -140,7 +150,7 @@ test('calls of one turn leave together', async () => {
   await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));
   const address = proxy.address();
   assert.ok(typeof address === 'object' && address !== null);
-  const store = await opened(as(client), `127.0.0.1:${address.port}`);
+  const store = await connectClient(tlsOptionsFor(client), `127.0.0.1:${address.port}`);
   await store.get('a');
   writes = 0;
   await Promise.all(Array.from({ length: 200 }, () => store.get('a', { level: 'eventual' })));
@@ -150,7 +160,7 @@ test('calls of one turn leave together', async () => {
 });
 
 test('where rights are enforced, the certificate names the user', async () => {
-  const root = await opened(as(certificates.issue('root', {})), both.tcp);
+  const root = await connectClient(tlsOptionsFor(certificates.issue('root', {})), mixedModeNode.tcp);
   await root.auth.addUser('root', 'secret');
   await root.auth.grantRole('root', 'root');
   await root.auth.addUser('ann', 'secret');
@@ -158,16 +168,16 @@ test('where rights are enforced, the certificate names the user', async () => {
   await root.auth.grant('app', 'readwrite', { prefix: 'app/' });
   await root.auth.grantRole('ann', 'app');
   await root.auth.enable();
-  await using ann = await opened(as(client), both.tcp);
+  await using ann = await connectClient(tlsOptionsFor(client), mixedModeNode.tcp);
   await ann.put('app/1', 'x');
   assert.is(await codeOf(ann.put('other', 'x')), 'PERMISSION_DENIED');
-  await using nobody = await opened(as(certificates.issue('carl', {})), both.tcp);
+  await using nobody = await connectClient(tlsOptionsFor(certificates.issue('carl', {})), mixedModeNode.tcp);
   const refused = await failureOf(nobody.get('app/1'));
   assert.is(refused.code, 'USER_EMPTY');
   assert.match(refused.message, 'the client certificate names carl, who is no user');
   await using withPassword = await connect({
-    endpoints: [both.tcp],
-    tls: as(client),
+    endpoints: [mixedModeNode.tcp],
+    tls: tlsOptionsFor(client),
     user: 'root',
     password: 'secret',
   });
@@ -177,7 +187,7 @@ test('where rights are enforced, the certificate names the user', async () => {
 });
 
 test('certificates are renewed under calls and a watch, and none of them fails', async () => {
-  const store = await opened(as(client));
+  const store = await connectClient(tlsOptionsFor(client));
   let changes = 0;
   const end = new AbortController();
   const watching = (async () => {
@@ -192,9 +202,9 @@ test('certificates are renewed under calls and a watch, and none of them fails',
     }
   };
   const work = Promise.all([0, 1, 2, 3].map(worker));
-  replace(certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
+  installCertificate(certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
   await eventually('the certificate is reread', () =>
-    logger.of('info').includes('certificates were reread') ? true : undefined,
+    logger.messagesAt('info').includes('certificates were reread') ? true : undefined,
   );
   const before = [calls, changes] as const;
   await eventually('calls and watch go on', () =>
@@ -208,21 +218,21 @@ test('certificates are renewed under calls and a watch, and none of them fails',
 });
 
 test('a client whose authority is removed is locked out, with its session, too', async () => {
-  const store = await opened(as(client));
+  const store = await connectClient(tlsOptionsFor(client));
   await store.put('a', 'b');
-  copyFileSync(strangers.ca.certificate, inUse.trustedCaFile);
+  copyFileSync(untrustedCertificates.ca.certificate, activeFiles.trustedCaFile);
   const refused = await eventually('the client is refused', async () => {
     const { code } = await failureOf(store.get('a', { timeoutMs: 500 }));
     return code;
   });
   assert.ok(['AUTH_FAILED', 'TIMEOUT'].includes(refused), refused);
-  assert.match(await refusal(as(client)), /^AUTH_FAILED/);
+  assert.match(await connectError(tlsOptionsFor(client)), /^AUTH_FAILED/);
   await store.close();
 });
 
 test.after(async () => {
-  await Promise.all([node.stop(), both.stop()]);
+  await Promise.all([node.stop(), mixedModeNode.stop()]);
   certificates.remove();
-  strangers.remove();
+  untrustedCertificates.remove();
 });
 test.run();

@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { testCertificates } from '../certificates.ts';
-import { endAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
@@ -14,10 +14,10 @@ const { ca, client, server } = certificates;
 const data = temporaryDirectory();
 const [clientPort, peerPort, otherPort, otherPeerPort] = await freePorts(4);
 const flags = ['--cacert', ca.certificate, '--cert', client.certificate, '--key', client.key];
-const shown = ['--cert-file', server.certificate, '--key-file', server.key];
+const serverCertFlags = ['--cert-file', server.certificate, '--key-file', server.key];
 
 test('commands reach a node over TLS, by flags or by the environment', async () => {
-  const args = [...shown, '--trusted-ca-file', ca.certificate, '--client-cert-auth=true'];
+  const args = [...serverCertFlags, '--trusted-ca-file', ca.certificate, '--client-cert-auth=true'];
   const node = await serve({ data: join(data, '1'), clientPort: clientPort!, peerPort: peerPort!, args });
   assert.not.match(node.command.stderr, 'without TLS', 'loopback is silent');
   const at = ['--endpoints', node.endpoint];
@@ -44,7 +44,7 @@ test('a node joins a cluster whose clients use TLS', async () => {
     data: join(data, '2'),
     clientPort: otherPort!,
     peerPort: otherPeerPort!,
-    args: [...shown, '--join', `127.0.0.1:${clientPort}`, ...flags],
+    args: [...serverCertFlags, '--join', `127.0.0.1:${clientPort}`, ...flags],
   });
   assert.is(joined.id, 2);
   const { stdout, stderr } = await kvorum(['--endpoints', joined.endpoint, ...flags, 'get', 'colour']);
@@ -53,6 +53,6 @@ test('a node joins a cluster whose clients use TLS', async () => {
 
 test.after(async () => {
   certificates.remove();
-  await endAll();
+  await killAll();
 });
 test.run();

@@ -13,7 +13,7 @@ const certificates = testCertificates();
 const { client, server, directory } = certificates;
 const [certFile, keyFile] = [join(directory, 'used.pem'), join(directory, 'used-key.pem')];
 
-function opened(nowMs = Date.now()) {
+function openCredentials(nowMs = Date.now()) {
   copyFileSync(client.certificate, certFile);
   copyFileSync(client.key, keyFile);
   const [time, logger] = [new TestTime(), new RecordedLogger()];
@@ -25,42 +25,42 @@ function opened(nowMs = Date.now()) {
 }
 
 test('a new certificate is in use once its key is there, too', async () => {
-  const { time, logger, credentials, changes } = opened();
+  const { time, logger, credentials, changes } = openCredentials();
   const before = credentials.clientContext;
   assert.is(credentials.clientContext, before, 'the context is made once');
   copyFileSync(server.certificate, certFile);
-  await time.pass(1_000);
+  await time.advance(1_000);
   assert.is(credentials.material.certificate?.subject, 'CN=ann');
   copyFileSync(server.key, keyFile);
-  await time.pass(2_000);
+  await time.advance(2_000);
   assert.is(credentials.material.certificate?.subject, 'CN=server');
   assert.is.not(credentials.clientContext, before);
   assert.is(changes(), 1);
-  assert.equal(logger.of('error'), [], 'half a change is no mistake yet');
+  assert.equal(logger.messagesAt('error'), [], 'half a change is no mistake yet');
   credentials.close();
   assert.is(time.timers, 0);
 });
 
 test('a key that does not fit leaves the earlier pair in use, and is told once', async () => {
-  const { time, logger, credentials, changes } = opened();
+  const { time, logger, credentials, changes } = openCredentials();
   writeFileSync(keyFile, server.keyPem);
-  await time.pass(5_000);
+  await time.advance(5_000);
   assert.is(credentials.material.certificate?.subject, 'CN=ann');
   assert.is(changes(), 0);
-  assert.is(logger.of('error').length, 1);
+  assert.is(logger.messagesAt('error').length, 1);
   assert.match(String(logger.lines.find(({ level }) => level === 'error')?.facts?.['reason']), 'not the key');
   assert.not.match(JSON.stringify(logger.lines), 'PRIVATE');
   credentials.close();
 });
 
 test('a certificate that ends soon is told once a day', async () => {
-  const { time, logger, credentials } = opened(Date.now() + 360 * DAY_MS);
-  assert.equal(logger.of('warn'), ['the certificate expires soon']);
-  await time.pass(10_000);
-  assert.is(logger.of('warn').length, 1);
+  const { time, logger, credentials } = openCredentials(Date.now() + 360 * DAY_MS);
+  assert.equal(logger.messagesAt('warn'), ['the certificate expires soon']);
+  await time.advance(10_000);
+  assert.is(logger.messagesAt('warn').length, 1);
   time.nowMs += 10 * DAY_MS;
-  await time.pass(1_000);
-  assert.equal(logger.of('warn')[1], 'the certificate has expired');
+  await time.advance(1_000);
+  assert.equal(logger.messagesAt('warn')[1], 'the certificate has expired');
   credentials.close();
 });
 

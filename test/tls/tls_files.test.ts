@@ -14,7 +14,7 @@ const fileOf = (name: string, content: string | Uint8Array): string => {
   writeFileSync(path, content, { mode: 0o600 });
   return path;
 };
-const refusal = async (files: TlsFiles): Promise<string> =>
+const loadError = async (files: TlsFiles): Promise<string> =>
   (await failureOf(Promise.resolve().then(() => readTlsFiles(files)))).message;
 
 test('files may have a byte order mark, CRLF, text between the blocks, or hold DER', () => {
@@ -39,23 +39,26 @@ test('files may have a byte order mark, CRLF, text between the blocks, or hold D
 
 test('what does not fit is refused with the file and what is wrong', async () => {
   const { certificate: certFile, key: keyFile } = client;
-  assert.match(await refusal({ certFile }), /go together/);
-  assert.match(await refusal({ certFile, keyFile: server.key }), /server-key\.pem is not the key of/);
-  assert.match(await refusal({ certFile: keyFile, keyFile }), /ann-key\.pem holds no certificate/);
-  assert.match(await refusal({ certFile, keyFile: certFile }), /ann\.pem/);
-  assert.match(await refusal({ caFile: join(directory, 'none.pem') }), /none\.pem can't be read/);
-  assert.match(await refusal({ crlFile: certFile }), /no revocation list/);
+  assert.match(await loadError({ certFile }), /go together/);
+  assert.match(await loadError({ certFile, keyFile: server.key }), /server-key\.pem is not the key of/);
+  assert.match(await loadError({ certFile: keyFile, keyFile }), /ann-key\.pem holds no certificate/);
+  assert.match(await loadError({ certFile, keyFile: certFile }), /ann\.pem/);
+  assert.match(await loadError({ caFile: join(directory, 'none.pem') }), /none\.pem can't be read/);
+  assert.match(await loadError({ crlFile: certFile }), /no revocation list/);
   const damaged = client.certificatePem.replace(/\n.{10}/, '\nAAAAAAAAAA');
-  assert.match(await refusal({ caFile: fileOf('damaged.pem', damaged) }), /damaged/);
+  assert.match(await loadError({ caFile: fileOf('damaged.pem', damaged) }), /damaged/);
   const encrypted = '-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n';
-  assert.match(await refusal({ certFile, keyFile: fileOf('locked.pem', encrypted) }), /encrypted: `openssl/);
+  assert.match(
+    await loadError({ certFile, keyFile: fileOf('locked.pem', encrypted) }),
+    /encrypted: `openssl/,
+  );
 });
 
 test('a key that others can read is refused', async () => {
   if (process.platform === 'win32') return;
   const keyFile = fileOf('open-key.pem', client.keyPem);
   chmodSync(keyFile, 0o644);
-  assert.match(await refusal({ certFile: client.certificate, keyFile }), /chmod 600/);
+  assert.match(await loadError({ certFile: client.certificate, keyFile }), /chmod 600/);
 });
 
 test('a version tells whether a file was replaced', () => {

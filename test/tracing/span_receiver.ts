@@ -45,7 +45,7 @@ export class SpanReceiver {
       const parts: Buffer[] = [];
       request.on('data', (part: Buffer) => parts.push(part));
       request.on('end', () => {
-        this.#take(Buffer.concat(parts).toString());
+        this.#recordSpans(Buffer.concat(parts).toString());
         response.writeHead(200, { 'content-type': 'application/json' }).end('{}');
       });
     });
@@ -74,7 +74,7 @@ export class SpanReceiver {
     await once(this.#server, 'close');
   }
 
-  #take(body: string): void {
+  #recordSpans(body: string): void {
     for (const { resource, scopeSpans } of bodySchema.parse(JSON.parse(body)).resourceSpans)
       for (const span of scopeSpans.flatMap(({ spans }) => spans))
         this.spans.push({

@@ -9,7 +9,7 @@ import { BrokerLab } from '../sim/broker_lab.ts';
 import { test } from '../suite.ts';
 import { sleep } from '../waiting.ts';
 import { transportConformance } from './conformance.ts';
-import { QUICK } from './tcp_lab.ts';
+import { FAST_RETRY_OPTIONS } from './tcp_lab.ts';
 
 const LIMITS = { maxPayloadBytes: 64 * 1024, maxPendingBytes: 64 * 1024 * 1024 };
 
@@ -34,7 +34,13 @@ transportConformance(test, async (options) => {
       const { ports } = process;
       const name = names.get(id) ?? `node-${id}`;
       const ways = [new NatsConnector({ bus: broker.bus(process), cluster: 'test', name, ports })];
-      const transport = new StreamTransport({ ...QUICK, ...options, id, ports, ways });
+      const transport = new StreamTransport({
+        ...FAST_RETRY_OPTIONS,
+        ...options,
+        id,
+        ports,
+        connectors: ways,
+      });
       created.push(transport);
       return transport;
     },

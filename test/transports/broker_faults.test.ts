@@ -17,21 +17,21 @@ import { test } from '../suite.ts';
 const SEEDS = 40;
 const IDS = [1, 2, 3];
 /** Allows for a lost handshake to time out, plus the reconnect backoff. */
-const RECOVERED_MS = 8_000;
+const RECOVERY_TIMEOUT_MS = 8_000;
 /** The transport probes for a better route every five seconds. */
-const BEST_WAY_MS = 12_000;
+const FAILBACK_TIMEOUT_MS = 12_000;
 
 const hostOf = (id: number): string => `node-${id}`;
-const bestPlaceOf = (id: number): string => `${hostOf(id)}:1`;
+const preferredAddressOf = (id: number): string => `${hostOf(id)}:1`;
 
 /** Wraps a NATS connector to use TCP-style addresses, which makes it the preferred route. */
-function betterWay(way: NatsConnector, id: number): PeerConnector {
+function preferredConnector(way: NatsConnector, id: number): PeerConnector {
   return {
     scheme: 'tcp',
     dial: (address, ready) => way.dial(`nats://${address.replace(/:1$/, '')}`, ready),
     listen: async (events) => {
       await way.listen(events);
-      return bestPlaceOf(id);
+      return preferredAddressOf(id);
     },
     close: () => way.close(),
   };
@@ -43,9 +43,9 @@ class Cluster {
   readonly #processes = new Map<number, SimProcess>();
   readonly #transports = new Map<number, StreamTransport>();
   /** The address that each link uses, keyed by `FROM>TO`. */
-  readonly places = new Map<string, string>();
+  readonly linkAddresses = new Map<string, string>();
   /** The number of the last frame received on each link, keyed by `FROM>TO`. */
-  readonly #last = new Map<string, number>();
+  readonly #lastReceived = new Map<string, number>();
   #sent = 0;
 
   constructor(seed: number) {
@@ -64,25 +64,25 @@ class Cluster {
     const transport = new StreamTransport({
       id,
       clusterId: 1n,
-      ways: [betterWay(better!, id), other!],
+      connectors: [preferredConnector(better!, id), other!],
       ports,
       onEvent: (event) => {
-        if (event.type === 'connected') this.places.set(`${id}>${event.peer}`, event.address);
+        if (event.type === 'connected') this.linkAddresses.set(`${id}>${event.peer}`, event.address);
       },
     });
     this.#processes.set(id, process);
     this.#transports.set(id, transport);
     await transport.start({
-      frame: ({ from, payload }) => this.#take(`${from}>${id}`, Buffer.from(payload).readUInt32LE()),
-      disconnected: (peer) => void this.places.delete(`${id}>${peer}`),
+      frame: ({ from, payload }) => this.#onFrame(`${from}>${id}`, Buffer.from(payload).readUInt32LE()),
+      disconnected: (peer) => void this.linkAddresses.delete(`${id}>${peer}`),
     });
-    for (const peer of IDS) transport.setPeer(peer, `${bestPlaceOf(peer)},nats://${hostOf(peer)}`);
+    for (const peer of IDS) transport.setPeer(peer, `${preferredAddressOf(peer)},nats://${hostOf(peer)}`);
   }
 
-  #take(link: string, frame: number): void {
-    const last = this.#last.get(link) ?? 0;
+  #onFrame(link: string, frame: number): void {
+    const last = this.#lastReceived.get(link) ?? 0;
     assert.ok(frame > last, `${link}: frame ${frame} comes after frame ${last}`);
-    this.#last.set(link, frame);
+    this.#lastReceived.set(link, frame);
   }
 
   async restart(id: number): Promise<void> {
@@ -90,7 +90,7 @@ class Cluster {
     const isDark = this.lab.random.chance(0.5);
     process.kill();
     for (const broker of this.brokers) broker.processEnded(process, isDark);
-    for (const peer of IDS) this.places.delete(`${id}>${peer}`);
+    for (const peer of IDS) this.linkAddresses.delete(`${id}>${peer}`);
     await this.lab.sleep(this.lab.random.int(0, 500));
     await this.start(id);
   }
@@ -105,7 +105,7 @@ class Cluster {
       }
   }
 
-  async break(): Promise<void> {
+  async injectFault(): Promise<void> {
     const { random } = this.lab;
     const broker = random.pick(this.brokers);
     const id = random.pick(IDS);
@@ -136,11 +136,11 @@ class Cluster {
   }
 
   /** Returns whether every node can deliver a frame to every other node. */
-  async isWhole(): Promise<boolean> {
+  async isFullyConnected(): Promise<boolean> {
     const before = this.#sent;
     this.sendAll(4);
     await this.lab.sleep(5);
-    const passed = [...this.#last.values()].filter((frame) => frame > before);
+    const passed = [...this.#lastReceived.values()].filter((frame) => frame > before);
     return passed.length === IDS.length * (IDS.length - 1);
   }
 
@@ -164,17 +164,21 @@ async function run(seed: number): Promise<void> {
   await lab.scheduler.drive(async () => {
     for (const id of IDS) await cluster.start(id);
     for (let faults = random.int(1, 12); faults > 0; faults--) {
-      await cluster.break();
+      await cluster.injectFault();
       for (let rounds = random.int(1, 20); rounds > 0; rounds--) {
         cluster.sendAll(random.pick([4, 900, 30_000]));
         await lab.sleep(random.pick([1, 5, 100, 400]));
       }
     }
     cluster.heal();
-    await cluster.until('every node reaches every other one', RECOVERED_MS, () => cluster.isWhole());
-    await cluster.until('the better way is used', BEST_WAY_MS, () =>
+    await cluster.until('every node reaches every other one', RECOVERY_TIMEOUT_MS, () =>
+      cluster.isFullyConnected(),
+    );
+    await cluster.until('the better way is used', FAILBACK_TIMEOUT_MS, () =>
       IDS.every((from) =>
-        IDS.every((to) => from === to || cluster.places.get(`${from}>${to}`) === bestPlaceOf(to)),
+        IDS.every(
+          (to) => from === to || cluster.linkAddresses.get(`${from}>${to}`) === preferredAddressOf(to),
+        ),
       ),
     );
     await cluster.close();

@@ -71,12 +71,12 @@ export class TestNode {
   }
 
   /** Retries until the transport accepts the frame. */
-  async sendSurely(to: number, parts: readonly Uint8Array[]): Promise<void> {
+  async sendWithRetry(to: number, parts: readonly Uint8Array[]): Promise<void> {
     await until(() => this.transport.send(to, parts), `node ${this.id} can send to ${to}`);
   }
 }
 
-async function pair(harness: TransportHarness): Promise<[TestNode, TestNode]> {
+async function connectedPair(harness: TransportHarness): Promise<[TestNode, TestNode]> {
   const a = await new TestNode(1, harness.create(1)).start(harness);
   const b = await new TestNode(2, harness.create(2)).start(harness);
   a.transport.setPeer(2, b.address);
@@ -96,15 +96,15 @@ function pattern(sequence: number, length: number): Uint8Array {
   return bytes;
 }
 
-function numbered(sequence: number, length: number): Uint8Array[] {
+function numberedFrame(sequence: number, length: number): Uint8Array[] {
   const head = Buffer.alloc(8);
   head.writeUInt32LE(sequence);
   head.writeUInt32LE(length, 4);
   return [head, pattern(sequence, length)];
 }
 
-/** Verifies a frame built by `numbered` and returns its sequence number. */
-function check(payload: Uint8Array): number {
+/** Verifies a frame built by `numberedFrame` and returns its sequence number. */
+function verifyFrame(payload: Uint8Array): number {
   const view = Buffer.from(payload.buffer, payload.byteOffset, payload.length);
   const sequence = view.readUInt32LE(0);
   const length = view.readUInt32LE(4);
@@ -137,7 +137,7 @@ export function transportConformance(
   scenario(
     'a peer that has ended is reported as unreachable, one that stands still is not',
     async (harness) => {
-      const [a, b] = await pair(harness);
+      const [a, b] = await connectedPair(harness);
       const c = await new TestNode(3, harness.create(3)).start(harness);
       a.transport.setPeer(3, c.address);
       await until(() => a.connected.has(3), 'the third is connected');
@@ -152,16 +152,16 @@ export function transportConformance(
   );
 
   scenario('frames arrive whole, in order and once, both ways', async (harness) => {
-    const [a, b] = await pair(harness);
+    const [a, b] = await connectedPair(harness);
     for (let i = 0; i < 500; i++) {
-      await a.sendSurely(2, numbered(i, i % 50));
-      await b.sendSurely(1, numbered(i, i % 70));
+      await a.sendWithRetry(2, numberedFrame(i, i % 50));
+      await b.sendWithRetry(1, numberedFrame(i, i % 70));
     }
     await until(() => a.inbox.length === 500 && b.inbox.length === 500, 'all arrived');
     for (const node of [a, b]) {
       node.inbox.forEach(({ from, payload }, i) => {
         assert.is(from, 3 - node.id);
-        assert.is(check(payload), i);
+        assert.is(verifyFrame(payload), i);
       });
     }
     const { framesSent, framesReceived, queuedBytes } = a.transport.stats();
@@ -172,39 +172,39 @@ export function transportConformance(
   });
 
   scenario('frames of 0 bytes to 4 MiB, in any number of parts, are not corrupted', async (harness) => {
-    const [a, b] = await pair(harness);
+    const [a, b] = await connectedPair(harness);
     const sizes = [0, 1, 2, 7, 8191, 8192, 8193, 65535, 65536, 65537, MIB, 3, 4 * MIB, 0, 100_000, 5];
     let got = 0;
     b.onFrame = (_from, payload) => {
-      assert.is(check(payload), got);
+      assert.is(verifyFrame(payload), got);
       got++;
     };
     for (let i = 0; i < sizes.length; i++) {
-      const [head, body] = numbered(i, sizes[i]!) as [Uint8Array, Uint8Array];
+      const [head, body] = numberedFrame(i, sizes[i]!) as [Uint8Array, Uint8Array];
       const cut = Math.floor(body.length / 3);
-      await a.sendSurely(2, [head, body.subarray(0, cut), new Uint8Array(0), body.subarray(cut)]);
+      await a.sendWithRetry(2, [head, body.subarray(0, cut), new Uint8Array(0), body.subarray(cut)]);
     }
     await until(() => got === sizes.length, 'all arrived');
     b.onFrame = undefined;
-    await a.sendSurely(2, []);
+    await a.sendWithRetry(2, []);
     await until(() => b.inbox.length === 1, 'an empty frame arrived');
     assert.is(b.inbox[0]!.payload.length, 0);
   });
 
   scenario('the receiver owns what it gets: payloads kept for long do not change', async (harness) => {
-    const [a, b] = await pair(harness);
+    const [a, b] = await connectedPair(harness);
     for (let round = 0; round < 20; round++) {
-      for (let i = 0; i < 20; i++) await a.sendSurely(2, numbered(round * 20 + i, 3000));
+      for (let i = 0; i < 20; i++) await a.sendWithRetry(2, numberedFrame(round * 20 + i, 3000));
       await until(() => b.inbox.length === (round + 1) * 20, 'the round arrived');
     }
     b.inbox.forEach(({ payload }, i) => {
-      assert.is(check(payload), i);
+      assert.is(verifyFrame(payload), i);
     });
   });
 
   scenario('nothing is delivered inside send, and flush sends what is queued', async (harness) => {
-    const [a, b] = await pair(harness);
-    assert.ok(a.transport.send(2, numbered(0, 10)));
+    const [a, b] = await connectedPair(harness);
+    assert.ok(a.transport.send(2, numberedFrame(0, 10)));
     assert.is(b.inbox.length, 0);
     a.transport.flush();
     await until(() => b.inbox.length === 1, 'it arrived');
@@ -213,9 +213,9 @@ export function transportConformance(
   scenario(
     'a receiver that does not read: send says no, what is queued stays bounded, and later it goes on',
     async (harness) => {
-      const [a, b] = await pair(harness);
+      const [a, b] = await connectedPair(harness);
       harness.stall(2);
-      const frame = numbered(0, 64 * 1024);
+      const frame = numberedFrame(0, 64 * 1024);
       let taken = 0;
       let refused = 0;
       // The OS may buffer several megabytes before the transport's queue starts to fill.
@@ -235,7 +235,7 @@ export function transportConformance(
       assert.is(framesDropped, refused);
       harness.resume(2);
       await until(() => b.inbox.length === taken, 'everything that was taken arrived');
-      await a.sendSurely(2, numbered(1, 5));
+      await a.sendWithRetry(2, numberedFrame(1, 5));
       await until(() => b.inbox.length === taken + 1, 'it goes on');
     },
     { maxQueuedBytes: MIB },
@@ -244,10 +244,10 @@ export function transportConformance(
   scenario(
     'a frame above the limit is refused and costs no connection',
     async (harness) => {
-      const [a, b] = await pair(harness);
+      const [a, b] = await connectedPair(harness);
       assert.not(a.transport.send(2, [new Uint8Array(60_000), new Uint8Array(60_000)]));
       assert.is(a.transport.stats().framesDropped, 1);
-      await a.sendSurely(2, [new Uint8Array(100_000)]);
+      await a.sendWithRetry(2, [new Uint8Array(100_000)]);
       await until(() => b.inbox.length === 1, 'a frame at the limit arrived');
       assert.is(a.lost.length, 0);
     },
@@ -255,35 +255,35 @@ export function transportConformance(
   );
 
   scenario('a peer that restarts is found again, by both', async (harness) => {
-    const [a, b] = await pair(harness);
-    await a.sendSurely(2, numbered(0, 10));
+    const [a, b] = await connectedPair(harness);
+    await a.sendWithRetry(2, numberedFrame(0, 10));
     await until(() => b.inbox.length === 1, 'the first arrived');
     await b.transport.close();
     await until(() => !a.connected.has(2), 'the loss is noticed');
-    assert.not(a.transport.send(2, numbered(1, 10)), 'frames for a lost peer are not queued');
+    assert.not(a.transport.send(2, numberedFrame(1, 10)), 'frames for a lost peer are not queued');
     const again = await new TestNode(2, harness.create(2)).start(harness);
     again.transport.setPeer(1, a.address);
     await until(() => a.connected.has(2) && again.connected.has(1), 'both are connected again');
-    await a.sendSurely(2, numbered(2, 10));
-    await again.sendSurely(1, numbered(3, 10));
+    await a.sendWithRetry(2, numberedFrame(2, 10));
+    await again.sendWithRetry(1, numberedFrame(3, 10));
     await until(() => again.inbox.length === 1 && a.inbox.length === 1, 'both arrived');
-    assert.is(check(again.inbox[0]!.payload), 2);
+    assert.is(verifyFrame(again.inbox[0]!.payload), 2);
   });
 
   scenario('a peer that starts later than its address was set is found', async (harness) => {
-    const [a, b] = await pair(harness);
+    const [a, b] = await connectedPair(harness);
     await b.transport.close();
     await until(() => !a.connected.has(2), 'the loss is noticed');
     const c = new TestNode(1, a.transport);
     assert.is(c.transport.stats().queuedBytes, 0);
     const again = await new TestNode(2, harness.create(2)).start(harness);
     await until(() => a.connected.has(2), 'it is found');
-    await a.sendSurely(2, numbered(7, 1));
+    await a.sendWithRetry(2, numberedFrame(7, 1));
     await until(() => again.inbox.length === 1, 'it hears');
   });
 
   scenario('setPeer with a new address leads there', async (harness) => {
-    const [a, b] = await pair(harness);
+    const [a, b] = await connectedPair(harness);
     await b.transport.close();
     harness.move(2);
     const moved = await new TestNode(2, harness.create(2)).start(harness);
@@ -292,40 +292,40 @@ export function transportConformance(
     await until(() => !a.connected.has(2), 'the loss is noticed');
     a.transport.setPeer(2, moved.address);
     await until(() => a.connected.has(2), 'the new place is connected');
-    await a.sendSurely(2, numbered(1, 10));
+    await a.sendWithRetry(2, numberedFrame(1, 10));
     await until(() => moved.inbox.length === 1, 'it arrived there');
     assert.is(b.inbox.length, 0);
   });
 
   scenario('unknown peers, oneself, removed peers and a closed transport get nothing', async (harness) => {
-    const [a, b] = await pair(harness);
+    const [a, b] = await connectedPair(harness);
     a.transport.setPeer(1, a.address);
-    assert.not(a.transport.send(9, numbered(0, 1)));
-    assert.not(a.transport.send(1, numbered(0, 1)));
+    assert.not(a.transport.send(9, numberedFrame(0, 1)));
+    assert.not(a.transport.send(1, numberedFrame(0, 1)));
     a.transport.removePeer(2);
-    assert.not(a.transport.send(2, numbered(0, 1)));
+    assert.not(a.transport.send(2, numberedFrame(0, 1)));
     assert.not(a.connected.has(2));
     a.transport.removePeer(2);
     assert.is(a.transport.stats().framesDropped, 3);
     await b.transport.close();
     await b.transport.close();
-    assert.not(b.transport.send(1, numbered(0, 1)));
+    assert.not(b.transport.send(1, numberedFrame(0, 1)));
     b.transport.setPeer(1, a.address);
     b.transport.flush();
     await rejects('CLOSED', () => b.transport.start({ frame: () => {} }));
   });
 
   scenario('closing in the middle of sending loses frames and nothing else', async (harness) => {
-    const [a, b] = await pair(harness);
+    const [a, b] = await connectedPair(harness);
     let last = -1;
     b.onFrame = (_from, payload) => {
-      const sequence = check(payload);
+      const sequence = verifyFrame(payload);
       assert.is(sequence, last + 1);
       last = sequence;
     };
-    for (let i = 0; i < 200; i++) a.transport.send(2, numbered(i, 20_000));
+    for (let i = 0; i < 200; i++) a.transport.send(2, numberedFrame(i, 20_000));
     await a.transport.close();
-    assert.not(a.transport.send(2, numbered(200, 1)));
+    assert.not(a.transport.send(2, numberedFrame(200, 1)));
     await until(() => !b.connected.has(1), 'the other side notices');
     assert.ok(last < 200);
   });
@@ -336,13 +336,14 @@ export function transportConformance(
     for (const a of nodes) for (const b of nodes) if (a !== b) a.transport.setPeer(b.id, b.address);
     await until(() => nodes.every((node) => node.connected.size === 4), 'all are connected');
     for (let i = 0; i < 50; i++)
-      for (const a of nodes) for (const b of nodes) if (a !== b) await a.sendSurely(b.id, numbered(i, 100));
+      for (const a of nodes)
+        for (const b of nodes) if (a !== b) await a.sendWithRetry(b.id, numberedFrame(i, 100));
     await until(() => nodes.every((node) => node.inbox.length === 200), 'all arrived');
     for (const node of nodes) {
       for (const from of ids) {
         const sequences = node.inbox
           .filter((frame) => frame.from === from)
-          .map(({ payload }) => check(payload));
+          .map(({ payload }) => verifyFrame(payload));
         if (from !== node.id)
           assert.equal(
             sequences,

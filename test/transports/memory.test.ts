@@ -80,7 +80,7 @@ function virtualPorts(seed = 1): VirtualPorts {
   return ports;
 }
 
-async function trio(options: Partial<MemoryNetworkOptions> = {}, seed = 1) {
+async function threeNodes(options: Partial<MemoryNetworkOptions> = {}, seed = 1) {
   const ports = virtualPorts(seed);
   const network = new MemoryNetwork({ ports, ...options });
   const heard: string[] = [];
@@ -98,7 +98,7 @@ async function trio(options: Partial<MemoryNetworkOptions> = {}, seed = 1) {
 }
 
 test('the sender may change its bytes after sending: they were copied', async () => {
-  const { ports, nodes, take } = await trio();
+  const { ports, nodes, take } = await threeNodes();
   const bytes = Buffer.from('before');
   nodes[0]!.send(2, [bytes]);
   bytes.fill(0);
@@ -107,7 +107,7 @@ test('the sender may change its bytes after sending: they were copied', async ()
 });
 
 test('a partition cuts both ways, a one-way partition one, and healing ends both', async () => {
-  const { ports, network, say, take, nodes } = await trio();
+  const { ports, network, say, take, nodes } = await threeNodes();
   network.partition([1], [2, 3]);
   assert.ok(say(1, 2, 'a'), 'a sender does not notice');
   say(2, 1, 'b');
@@ -128,7 +128,7 @@ test('a partition cuts both ways, a one-way partition one, and healing ends both
 });
 
 test('a partition also loses what is under way', async () => {
-  const { ports, network, say, take, nodes } = await trio();
+  const { ports, network, say, take, nodes } = await threeNodes();
   network.setLink(1, 2, { delayMs: 10 });
   say(1, 2, 'under way');
   network.partition([1], [2]);
@@ -139,7 +139,7 @@ test('a partition also loses what is under way', async () => {
 });
 
 test('a delay is kept, and a delay that shrinks does not reorder', async () => {
-  const { ports, network, say, take } = await trio();
+  const { ports, network, say, take } = await threeNodes();
   network.setLink(1, 2, { delayMs: 100 });
   say(1, 2, 'slow');
   network.setLink(1, 2, { delayMs: 1 });
@@ -152,7 +152,7 @@ test('a delay is kept, and a delay that shrinks does not reorder', async () => {
 
 test('a drop rate loses about its share, and the same seed loses the same frames', async () => {
   const run = async (seed: number) => {
-    const { ports, network, say, take } = await trio({}, seed);
+    const { ports, network, say, take } = await threeNodes({}, seed);
     network.setLink(1, 2, { dropRate: 0.5 });
     for (let i = 0; i < 200; i++) say(1, 2, `${i}`);
     ports.run();
@@ -165,7 +165,7 @@ test('a drop rate loses about its share, and the same seed loses the same frames
 });
 
 test('delivery may also follow the call stack at once', async () => {
-  const { ports, say, take } = await trio({ delivery: 'soon' });
+  const { ports, say, take } = await threeNodes({ delivery: 'soon' });
   say(1, 2, 'x');
   assert.equal(take(), []);
   ports.run();
@@ -173,7 +173,7 @@ test('delivery may also follow the call stack at once', async () => {
 });
 
 test('frames to a node that restarted in the meantime are lost, not given to the new one', async () => {
-  const { ports, network, say, take, nodes } = await trio();
+  const { ports, network, say, take, nodes } = await threeNodes();
   network.setLink(1, 2, { delayMs: 10 });
   say(1, 2, 'for the old one');
   await nodes[1]!.close();
@@ -187,13 +187,13 @@ test('frames to a node that restarted in the meantime are lost, not given to the
 });
 
 test('two nodes cannot have one address, and a transport starts once', async () => {
-  const { network, nodes } = await trio();
+  const { network, nodes } = await threeNodes();
   await rejects('UNAVAILABLE', () => network.transport(4, 'memory:1').start({ frame: () => {} }));
   await rejects('INTERNAL', () => nodes[0]!.start({ frame: () => {} }));
 });
 
 test('an address at which another node lives is no connection', async () => {
-  const { ports, nodes, say } = await trio();
+  const { ports, nodes, say } = await threeNodes();
   nodes[0]!.setPeer(2, 'memory:3');
   ports.run();
   assert.not(say(1, 2, 'x'));

@@ -9,7 +9,7 @@ import { requireBinaries } from '../binaries.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { test } from '../suite.ts';
 import { type TransportHarness, transportConformance } from './conformance.ts';
-import { QUICK } from './tcp_lab.ts';
+import { FAST_RETRY_OPTIONS } from './tcp_lab.ts';
 import { TcpProxy } from './tcp_proxy.ts';
 
 const binaries = requireBinaries(['nats-server']);
@@ -38,7 +38,13 @@ if (binaries !== undefined) {
         const name = names.get(id) ?? `node-${id}`;
         const bus = new NatsBus({ servers: [proxies[id - 1]!.address], name, ports });
         const ways = [new NatsConnector({ bus, cluster, name, ports })];
-        const transport = new StreamTransport({ ...QUICK, ...options, id, ports, ways });
+        const transport = new StreamTransport({
+          ...FAST_RETRY_OPTIONS,
+          ...options,
+          id,
+          ports,
+          connectors: ways,
+        });
         created.push({ bus, transport });
         return transport;
       },

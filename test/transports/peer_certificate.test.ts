@@ -13,7 +13,7 @@ test.after(() => certificates.remove());
 
 const issue = (options: Partial<CertificateOptions>): X509Certificate =>
   new X509Certificate(certificates.issue('db', { usage: 'node', ...options }).certificatePem);
-const objection = (
+const rejectionReason = (
   certificate: X509Certificate | undefined,
   claim: PeerClaim,
   rules: Partial<PeerCertificateRules> = {},
@@ -21,61 +21,70 @@ const objection = (
 ): string | undefined =>
   checkPeerCertificate({ certificate, invalid }, claim, { cluster: 'main', ...rules })?.message;
 
-const at = (id: number, ...places: string[]): PeerClaim => ({ id, places });
+const peerClaim = (id: number, ...places: string[]): PeerClaim => ({ id, places });
 
 test('a certificate with an id is for that node, wherever it is', () => {
   const two = issue({ uris: ['kvorum://main/2'] });
-  assert.is(objection(two, at(2, '10.0.0.2:7401')), undefined);
+  assert.is(rejectionReason(two, peerClaim(2, '10.0.0.2:7401')), undefined);
   assert.is(
-    objection(two, at(3, '10.0.0.3:7401')),
+    rejectionReason(two, peerClaim(3, '10.0.0.3:7401')),
     'node 3 showed the certificate of db for kvorum://main/2; it should be for kvorum://main/3',
   );
   // The claimed id must match the certificate even if this node does not know the id yet.
-  assert.match(objection(two, at(9)) ?? '', /should be for kvorum:\/\/main\/9$/);
-  assert.is(objection(two, at(FIRST_PROBE_ID + 5)), undefined);
+  assert.match(rejectionReason(two, peerClaim(9)) ?? '', /should be for kvorum:\/\/main\/9$/);
+  assert.is(rejectionReason(two, peerClaim(FIRST_PROBE_ID + 5)), undefined);
 });
 
 test('a certificate of another cluster is refused, also that of a node that is to join', () => {
   const other = issue({ uris: ['kvorum://other/2'], hosts: ['10.0.0.2'] });
-  assert.match(objection(other, at(2, '10.0.0.2:7401')) ?? '', /it should be for kvorum:\/\/main\/2$/);
   assert.match(
-    objection(other, at(FIRST_PROBE_ID)) ?? '',
+    rejectionReason(other, peerClaim(2, '10.0.0.2:7401')) ?? '',
+    /it should be for kvorum:\/\/main\/2$/,
+  );
+  assert.match(
+    rejectionReason(other, peerClaim(FIRST_PROBE_ID)) ?? '',
     /^a node that is to join showed .* should be for kvorum:\/\/main$/,
   );
-  assert.match(objection(issue({ uris: ['kvorum://mainly/2'] }), at(2)) ?? '', /should be/);
+  assert.match(rejectionReason(issue({ uris: ['kvorum://mainly/2'] }), peerClaim(2)) ?? '', /should be/);
 });
 
 test('a certificate without an id is for the hosts at which the node is on record', () => {
   for (const uris of [[], ['kvorum://main']]) {
     const names = issue({ uris, hosts: ['db2.example', '*.dc1.example', '10.0.0.2', '::1'] });
     for (const place of ['db2.example:1', 'x.dc1.example:1', '10.0.0.2:1', '[::1]:1', 'DB2.example.:1'])
-      assert.is(objection(names, at(2, '192.0.2.1:1', place)), undefined, place);
+      assert.is(rejectionReason(names, peerClaim(2, '192.0.2.1:1', place)), undefined, place);
     assert.match(
-      objection(names, at(2, 'db3.example:1')) ?? '',
+      rejectionReason(names, peerClaim(2, 'db3.example:1')) ?? '',
       /should be for kvorum:\/\/main\/2, or for db3.example, where the node is on record$/,
     );
-    assert.is(objection(names, at(9)), undefined, 'a node that is not known yet');
+    assert.is(rejectionReason(names, peerClaim(9)), undefined, 'a node that is not known yet');
   }
   // The common name does not count as a host name.
-  assert.ok(objection(issue({ commonName: 'db3.example' }), at(2, 'db3.example:1')));
+  assert.ok(rejectionReason(issue({ commonName: 'db3.example' }), peerClaim(2, 'db3.example:1')));
 });
 
 test('a common name or a host may be asked for besides', () => {
   const certificate = issue({ uris: ['kvorum://main/2'], hosts: ['peers.example'] });
-  const claim = at(2, '10.0.0.2:1');
-  assert.is(objection(certificate, claim, { allowedCn: 'db', allowedHostname: 'peers.example' }), undefined);
-  assert.match(objection(certificate, claim, { allowedCn: 'other' }) ?? '', /common name other/);
-  assert.match(objection(certificate, claim, { allowedHostname: 'x.example' }) ?? '', /host x.example/);
+  const claim = peerClaim(2, '10.0.0.2:1');
+  assert.is(
+    rejectionReason(certificate, claim, { allowedCn: 'db', allowedHostname: 'peers.example' }),
+    undefined,
+  );
+  assert.match(rejectionReason(certificate, claim, { allowedCn: 'other' }) ?? '', /common name other/);
+  assert.match(rejectionReason(certificate, claim, { allowedHostname: 'x.example' }) ?? '', /host x.example/);
 });
 
 test('a refusal says in words what TLS has found, and no more than fits', () => {
   const long = issue({ hosts: Array.from({ length: 50 }, (_, i) => `host-${i}.example`) });
-  const claim = at(2, 'db.example:1');
-  assert.match(objection(undefined, claim) ?? '', /^node 2 showed no certificate/);
-  assert.match(objection(long, claim, {}, 'CERT_REVOKED') ?? '', /of db, which is revoked$/);
-  assert.match(objection(long, claim, {}, 'SELF_SIGNED_CERT_IN_CHAIN') ?? '', /an authority that is not/);
-  assert.match(objection(long, claim, {}, 'SOMETHING_NEW') ?? '', /SOMETHING_NEW$/);
-  assert.ok((objection(long, claim) ?? '').length < 400);
+  const claim = peerClaim(2, 'db.example:1');
+  assert.match(rejectionReason(undefined, claim) ?? '', /^node 2 showed no certificate/);
+  assert.match(rejectionReason(long, claim, {}, 'CERT_REVOKED') ?? '', /of db, which is revoked$/);
+  assert.match(
+    rejectionReason(long, claim, {}, 'SELF_SIGNED_CERT_IN_CHAIN') ?? '',
+    /an authority that is not/,
+  );
+  assert.match(rejectionReason(long, claim, {}, 'SOMETHING_NEW') ?? '', /SOMETHING_NEW$/);
+  assert.ok((rejectionReason(long, claim) ?? '').length < 400);
 });
 
 test.run();

@@ -9,7 +9,7 @@ import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
 import { rejects, transportConformance } from './conformance.ts';
 import { tcpHarness } from './tcp_harness.ts';
-import { QUICK, scenariosOf, type TcpOptions, tcpTransport } from './tcp_lab.ts';
+import { FAST_RETRY_OPTIONS, scenariosOf, type TcpOptions, tcpTransport } from './tcp_lab.ts';
 
 useVirtualTime({ paced: true });
 
@@ -21,10 +21,10 @@ scenario('whoever receives a large frame hears of it before its end', async (lab
   const a = await lab.node(1);
   const b = await lab.node(2);
   a.transport.setPeer(2, b.address);
-  await a.sendSurely(2, [new Uint8Array(10)]);
+  await a.sendWithRetry(2, [new Uint8Array(10)]);
   await until(() => b.inbox.length === 1, 'the small one');
   assert.is(b.receiving.size, 0);
-  await a.sendSurely(2, [new Uint8Array(8 * 1024 * 1024)]);
+  await a.sendWithRetry(2, [new Uint8Array(8 * 1024 * 1024)]);
   await until(() => b.inbox.length === 2, 'the large one');
   assert.equal([...b.receiving], [[1, 1]]);
 });
@@ -73,7 +73,7 @@ scenario('a process that was paused does not blame its peers for the silence', a
   a.transport.setPeer(2, b.address);
   await until(() => a.connected.has(2), 'connected');
   skippedMs = 60_000;
-  await a.sendSurely(2, [Buffer.from('still there')]);
+  await a.sendWithRetry(2, [Buffer.from('still there')]);
   await until(() => b.inbox.length === 1, 'heard');
   // Wait for several keep-alive intervals.
   await sleep(100);
@@ -108,7 +108,7 @@ scenario('a connection that breaks in the middle of a frame loses that frame alo
     for (let i = 0; i < 20; i++) a.transport.send(2, [Buffer.alloc(100_000, round)]);
     a.transport.flush();
     if (round % 2 === 0) await new Promise((resolve) => setImmediate(resolve));
-    proxy.cut();
+    proxy.dropConnections();
     await until(() => a.lost.length > losses, 'the loss is noticed');
   }
   for (const { payload } of b.inbox) {
@@ -142,14 +142,14 @@ scenario(
     await until(() => a.connected.has(2), 'connected');
     const { proxy, address } = await lab.proxy(b.address);
     a.transport.setPeer(2, address);
-    await a.sendSurely(2, [Buffer.from('still there')]);
+    await a.sendWithRetry(2, [Buffer.from('still there')]);
     await until(() => b.inbox.length === 1, 'heard');
     assert.is(a.lost.length, 0);
     assert.is(proxy.accepted, 0);
-    old.proxy.cut();
+    old.proxy.dropConnections();
     await until(() => a.lost.length === 1 && a.connected.has(2), 'connected anew');
     assert.is(proxy.accepted, 1);
-    await a.sendSurely(2, [Buffer.from('there now')]);
+    await a.sendWithRetry(2, [Buffer.from('there now')]);
     await until(() => b.inbox.length === 2, 'heard again');
   },
 );
@@ -202,15 +202,15 @@ scenario('after close nothing is left: no socket, no server, no timer', async (l
   const handles = () =>
     process.getActiveResourcesInfo().filter((name) => /TCP|Timeout|GetAddrInfo/.test(name)).length;
   const before = handles();
-  const a = tcpTransport({ ...QUICK, id: 1, ports: counted });
-  const b = tcpTransport({ ...QUICK, id: 2, ports: counted });
+  const a = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 1, ports: counted });
+  const b = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 2, ports: counted });
   const heard = { frame: () => {} };
   const [addressA, addressB] = [await a.start(heard), await b.start(heard)];
   a.setPeer(2, addressB);
   b.setPeer(1, addressA);
   a.setPeer(3, '127.0.0.1:1');
   await until(() => a.stats().connectedPeers === 1 && b.stats().connectedPeers === 1, 'connected');
-  lab.stranger(addressA);
+  lab.rawClient(addressA);
   a.send(2, [new Uint8Array(1_000_000)]);
   await Promise.all([a.close(), b.close()]);
   assert.is(timers, 0);
@@ -220,11 +220,11 @@ scenario('after close nothing is left: no socket, no server, no timer', async (l
 
 scenario('start: an address in use, a second start, closing at once', async (lab) => {
   const node = await lab.node(1);
-  const second = tcpTransport({ ...QUICK, listen: node.address, id: 2, ports: testPorts });
+  const second = tcpTransport({ ...FAST_RETRY_OPTIONS, listen: node.address, id: 2, ports: testPorts });
   await rejects('UNAVAILABLE', () => second.start({ frame: () => {} }));
   await second.close();
   await rejects('INTERNAL', () => node.transport.start({ frame: () => {} }));
-  const hasty = tcpTransport({ ...QUICK, id: 3, ports: testPorts });
+  const hasty = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 3, ports: testPorts });
   const starting = rejects('CLOSED', () => hasty.start({ frame: () => {} }));
   await hasty.close();
   await starting;
@@ -239,7 +239,7 @@ scenario('the address for peers is the advertised one, with the real port in pla
 test('wrong options are named', () => {
   const wrong = (options: Partial<TcpOptions>, pattern: RegExp) =>
     assert.throws(
-      () => tcpTransport({ ...QUICK, id: 1, ports: testPorts, ...options }),
+      () => tcpTransport({ ...FAST_RETRY_OPTIONS, id: 1, ports: testPorts, ...options }),
       (error: unknown) =>
         error instanceof KvError && error.code === 'CONFIG_INVALID' && pattern.test(error.message),
     );

@@ -6,7 +6,7 @@ import type { StreamTransport } from '../../transports/stream_transport.ts';
 import type { SocketLayer } from '../../transports/tcp.ts';
 import { testPorts } from '../virtual_time.ts';
 import type { HarnessOptions, TransportHarness } from './conformance.ts';
-import { QUICK, tcpTransport } from './tcp_lab.ts';
+import { FAST_RETRY_OPTIONS, tcpTransport } from './tcp_lab.ts';
 import { TcpProxy } from './tcp_proxy.ts';
 
 /** @param sockets creates each transport's socket layer. The default is plain TCP. */
@@ -20,7 +20,13 @@ export async function tcpHarness(
   const addresses = new Map<number, string>();
   return {
     create(id) {
-      const transport = tcpTransport({ ...QUICK, ...options, id, ports: testPorts, sockets: sockets?.() });
+      const transport = tcpTransport({
+        ...FAST_RETRY_OPTIONS,
+        ...options,
+        id,
+        ports: testPorts,
+        sockets: sockets?.(),
+      });
       created.push(transport);
       return transport;
     },

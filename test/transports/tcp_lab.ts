@@ -10,7 +10,7 @@ import { until } from '../waiting.ts';
 import { TestNode } from './conformance.ts';
 import { TcpProxy } from './tcp_proxy.ts';
 
-export const QUICK = {
+export const FAST_RETRY_OPTIONS = {
   clusterId: 77n,
   listen: '127.0.0.1:0',
   reconnectMinMs: 5,
@@ -18,11 +18,11 @@ export const QUICK = {
   refusedRetryMs: 50,
 } as const;
 
-export type TcpOptions = Omit<StreamTransportOptions, 'ways'> & TcpConnectorOptions;
+export type TcpOptions = Omit<StreamTransportOptions, 'connectors'> & TcpConnectorOptions;
 
 /** Creates a transport with only a TCP connector. */
 export function tcpTransport({ listen, advertise, sockets, ...options }: TcpOptions): StreamTransport {
-  return new StreamTransport({ ...options, ways: [new TcpConnector({ listen, advertise, sockets })] });
+  return new StreamTransport({ ...options, connectors: [new TcpConnector({ listen, advertise, sockets })] });
 }
 
 type AddTest = (name: string, run: () => Promise<void>) => void;
@@ -47,7 +47,7 @@ export class Lab {
 
   async node(id: number, options: Partial<TcpOptions> = {}): Promise<TestNode & { tcp: StreamTransport }> {
     const tcp = tcpTransport({
-      ...QUICK,
+      ...FAST_RETRY_OPTIONS,
       id,
       ports: testPorts,
       onEvent: (event) => void this.events.push(event),
@@ -79,14 +79,14 @@ export class Lab {
   }
 
   /** Connects a raw TCP client that records the frames it receives. */
-  stranger(address: string): Stranger {
+  rawClient(address: string): RawClient {
     const socket = connect(parseAddress(address));
-    const stranger = new Stranger(socket);
+    const rawClient = new RawClient(socket);
     this.#cleanups.push(() => {
       socket.destroy();
       return undefined;
     });
-    return stranger;
+    return rawClient;
   }
 
   /** Starts a raw TCP server on a free local port. */
@@ -112,14 +112,14 @@ export class Lab {
   }
 }
 
-export class Stranger {
+export class RawClient {
   readonly socket: Socket;
   closed = false;
-  readonly heard: Uint8Array[] = [];
+  readonly received: Uint8Array[] = [];
   constructor(socket: Socket) {
     this.socket = socket;
     const decoder = new FrameDecoder(1 << 20);
-    socket.on('data', (chunk) => decoder.push(chunk, (payload) => void this.heard.push(payload)));
+    socket.on('data', (chunk) => decoder.push(chunk, (payload) => void this.received.push(payload)));
     socket.on('error', () => {});
     socket.on('close', () => {
       this.closed = true;
@@ -137,10 +137,10 @@ export function framed(payload: Uint8Array): Buffer {
  * Asserts that a new peer can still deliver a frame to `node`, which shows that a misbehaving client did not
  * affect others.
  */
-export async function stillServes(lab: Lab, node: TestNode): Promise<void> {
+export async function assertStillServes(lab: Lab, node: TestNode): Promise<void> {
   const peer = await lab.node(90);
   peer.transport.setPeer(node.id, node.address);
   const before = node.inbox.length;
-  await peer.sendSurely(node.id, [Buffer.from('well?')]);
+  await peer.sendWithRetry(node.id, [Buffer.from('well?')]);
   await until(() => node.inbox.length === before + 1, 'others are served');
 }

@@ -7,7 +7,7 @@ export class TcpProxy {
   frozen = false;
   accepted = 0;
   /** Bytes forwarded in both directions. */
-  bytesPassed = 0;
+  bytesForwarded = 0;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
 
@@ -35,12 +35,12 @@ export class TcpProxy {
   }
 
   /** Destroys all open connections. */
-  cut(): void {
+  dropConnections(): void {
     for (const socket of this.#sockets) socket.destroy();
   }
 
   async close(): Promise<void> {
-    this.cut();
+    this.dropConnections();
     await new Promise<void>((resolve) => this.#server.close(() => resolve()));
   }
 
@@ -48,14 +48,14 @@ export class TcpProxy {
     this.accepted++;
     const port = Number(this.target.slice(this.target.lastIndexOf(':') + 1));
     const far = connect({ host: '127.0.0.1', port, noDelay: true });
-    this.#join(near, far);
-    this.#join(far, near);
+    this.#forward(near, far);
+    this.#forward(far, near);
   }
 
-  #join(from: Socket, to: Socket): void {
+  #forward(from: Socket, to: Socket): void {
     this.#sockets.add(from);
     from.on('data', (chunk) => {
-      this.bytesPassed += chunk.length;
+      this.bytesForwarded += chunk.length;
       if (!to.write(chunk)) from.pause();
     });
     to.on('drain', () => {

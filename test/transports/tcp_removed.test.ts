@@ -7,12 +7,12 @@ import * as assert from 'uvu/assert';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { QUICK, tcpTransport } from './tcp_lab.ts';
+import { FAST_RETRY_OPTIONS, tcpTransport } from './tcp_lab.ts';
 
 test('a removed member is refused and told; others are let in', async () => {
-  const member = tcpTransport({ ...QUICK, id: 1, ports: realPorts() });
-  const removed = tcpTransport({ ...QUICK, id: 2, ports: realPorts() });
-  const joining = tcpTransport({ ...QUICK, id: 3, ports: realPorts() });
+  const member = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 1, ports: realPorts() });
+  const removed = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 2, ports: realPorts() });
+  const joining = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 3, ports: realPorts() });
   const told: string[] = [];
   const connected: string[] = [];
   const nothing = (): void => undefined;

@@ -9,7 +9,7 @@ import { parseAddress } from '../../src/foundation/address.ts';
 import { encodeHello, encodeRefusal, encodeWelcome } from '../../transports/peer_handshake.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { framed, Stranger, scenariosOf, stillServes } from './tcp_lab.ts';
+import { assertStillServes, framed, RawClient, scenariosOf } from './tcp_lab.ts';
 
 const scenario = scenariosOf(test);
 
@@ -28,13 +28,13 @@ for (const [name, bytes, reason] of [
 ] as const) {
   scenario(`${name} closes that connection, and the others are served`, async (lab) => {
     const node = await lab.node(1);
-    const stranger = lab.stranger(node.address);
+    const stranger = lab.rawClient(node.address);
     stranger.socket.write(bytes);
     await until(() => stranger.closed, 'the connection is closed');
-    assert.is(stranger.heard.length, 0);
+    assert.is(stranger.received.length, 0);
     const event = lab.events.find((candidate) => candidate.type === 'incomingClosed');
     assert.match(event?.type === 'incomingClosed' ? event.reason : '', reason);
-    await stillServes(lab, node);
+    await assertStillServes(lab, node);
   });
 }
 
@@ -47,15 +47,15 @@ scenario('after the handshake, too, bad frames end the connection and nothing el
     framed(encodeHello(77n, 5, 1)),
   ];
   for (const bytes of noise) {
-    const stranger = lab.stranger(node.address);
+    const stranger = lab.rawClient(node.address);
     stranger.socket.write(framed(encodeHello(77n, 5, 1)));
-    await until(() => stranger.heard.length === 1, 'welcome');
+    await until(() => stranger.received.length === 1, 'welcome');
     stranger.socket.write(framed(Buffer.from([6, 42])));
     stranger.socket.write(bytes);
     await until(() => stranger.closed, 'the connection is closed');
   }
   assert.is(node.inbox.length, noise.length, 'what came before was delivered');
-  await stillServes(lab, node);
+  await assertStillServes(lab, node);
 });
 
 scenario('a payload that the node above finds malformed ends the connection that brought it', async (lab) => {
@@ -63,11 +63,11 @@ scenario('a payload that the node above finds malformed ends the connection that
   node.onFrame = () => {
     throw new KvError('PROTOCOL', 'not a message');
   };
-  const stranger = lab.stranger(node.address);
+  const stranger = lab.rawClient(node.address);
   stranger.socket.write(Buffer.concat([framed(encodeHello(77n, 5, 1)), framed(Buffer.from([6, 1]))]));
   await until(() => stranger.closed, 'the connection is closed');
   node.onFrame = undefined;
-  await stillServes(lab, node);
+  await assertStillServes(lab, node);
 });
 
 scenario('another cluster is refused with a typed reason, and tried again at a slow pace', async (lab) => {
@@ -85,17 +85,17 @@ scenario('another cluster is refused with a typed reason, and tried again at a s
   assert.ok(
     lab.events.some((event) => event.type === 'incomingRefused' && event.code === 'CLUSTER_MISMATCH'),
   );
-  await stillServes(lab, node);
+  await assertStillServes(lab, node);
 });
 
 scenario('another protocol version is told so, in both directions', async (lab) => {
   const node = await lab.node(1);
-  const stranger = lab.stranger(node.address);
+  const stranger = lab.rawClient(node.address);
   const hello = Buffer.from(encodeHello(77n, 5, 1));
   hello[5] = 9;
   stranger.socket.write(framed(hello));
   await until(() => stranger.closed, 'it was refused');
-  assert.is(Buffer.from(stranger.heard[0]!).readUInt16LE(1), 21, 'UNSUPPORTED_VERSION');
+  assert.is(Buffer.from(stranger.received[0]!).readUInt16LE(1), 21, 'UNSUPPORTED_VERSION');
   const { address } = await lab.server((socket) =>
     socket.write(framed(encodeRefusal('UNSUPPORTED_VERSION', 'I speak version 9'))),
   );
@@ -118,7 +118,7 @@ scenario('an address where another node lives is refused', async (lab) => {
       lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'MEMBER_NOT_FOUND'),
     'refused',
   );
-  const impostor = lab.stranger(node.address);
+  const impostor = lab.rawClient(node.address);
   impostor.socket.write(framed(encodeHello(77n, 1, 1)));
   await until(() => impostor.closed, 'somebody with our own id is refused');
 });
@@ -150,8 +150,8 @@ scenario('data from the accepting end closes the connection', async (lab) => {
 
 scenario('a handshake that drips in or never comes is cut off, on both ends', async (lab) => {
   const node = await lab.node(1, { handshakeTimeoutMs: 60 });
-  const silent = lab.stranger(node.address);
-  const dripping = lab.stranger(node.address);
+  const silent = lab.rawClient(node.address);
+  const dripping = lab.rawClient(node.address);
   const hello = framed(encodeHello(77n, 5, 1));
   let at = 0;
   const drip = setInterval(() => dripping.socket.write(hello.subarray(at, ++at)), 20);
@@ -165,15 +165,15 @@ scenario('a handshake that drips in or never comes is cut off, on both ends', as
       lab.events.some((event) => event.type === 'connectFailed' && /no handshake/.test(event.error.message)),
     'the attempt was given up',
   );
-  await stillServes(lab, node);
+  await assertStillServes(lab, node);
 });
 
 scenario('one that was refused and does not hang up is cut off, too', async (lab) => {
   const node = await lab.node(1, { handshakeTimeoutMs: 60 });
   const socket = connect({ ...parseAddress(node.address), allowHalfOpen: true });
-  const stranger = new Stranger(socket);
+  const stranger = new RawClient(socket);
   socket.write(framed(encodeHello(1n, 5, 1)));
-  await until(() => stranger.heard.length === 1, 'refused');
+  await until(() => stranger.received.length === 1, 'refused');
   socket.on('error', () => {});
   await until(() => node.tcp.stats().connections === 0, 'the node has let go');
   socket.destroy();
@@ -181,10 +181,10 @@ scenario('one that was refused and does not hang up is cut off, too', async (lab
 
 scenario('strangers without a handshake are bounded, and the newest gets its turn', async (lab) => {
   const node = await lab.node(1, { maxConnections: 4 });
-  const crowd = Array.from({ length: 20 }, () => lab.stranger(node.address));
+  const crowd = Array.from({ length: 20 }, () => lab.rawClient(node.address));
   await until(() => crowd.filter(({ closed }) => closed).length >= 16, 'all but four are closed');
   assert.ok(node.tcp.stats().connections <= 5);
-  await stillServes(lab, node);
+  await assertStillServes(lab, node);
 });
 
 scenario('peers are bounded, too', async (lab) => {
@@ -204,10 +204,10 @@ scenario('peers are bounded, too', async (lab) => {
 
 scenario("a peer's newer connection takes the place of its older one", async (lab) => {
   const node = await lab.node(1);
-  const older = lab.stranger(node.address);
+  const older = lab.rawClient(node.address);
   older.socket.write(framed(encodeHello(77n, 5, 1)));
-  await until(() => older.heard.length === 1, 'welcome');
-  const newer = lab.stranger(node.address);
+  await until(() => older.received.length === 1, 'welcome');
+  const newer = lab.rawClient(node.address);
   newer.socket.write(Buffer.concat([framed(encodeHello(77n, 5, 1)), framed(Buffer.from([6, 1]))]));
   await until(() => older.closed, 'the older is closed');
   await until(() => node.inbox.length === 1, 'the newer is heard');

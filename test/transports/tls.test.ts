@@ -6,7 +6,7 @@ import { tcpHarness } from './tcp_harness.ts';
 import { closeCredentials, tlsSockets } from './tls_lab.ts';
 
 const certificates = testCertificates();
-const shared = certificates.issue('shared', {
+const sharedCertificate = certificates.issue('shared', {
   usage: 'node',
   hosts: ['127.0.0.1'],
   uris: ['kvorum://main'],
@@ -17,7 +17,7 @@ test.after(() => {
 });
 
 transportConformance(test, (options) =>
-  tcpHarness(options, () => tlsSockets(shared, { ca: certificates.ca.certificate })),
+  tcpHarness(options, () => tlsSockets(sharedCertificate, { ca: certificates.ca.certificate })),
 );
 
 test.run();

@@ -14,7 +14,7 @@ export interface TlsNodeOptions extends Partial<PeerCertificateRules> {
   readonly logger?: Logger;
 }
 
-const opened = new Set<TlsCredentials>();
+const openCredentials = new Set<TlsCredentials>();
 
 export function credentialsOf(files: CertificateFiles, { ca, crl, logger }: TlsNodeOptions): TlsCredentials {
   const credentials = new TlsCredentials({
@@ -22,7 +22,7 @@ export function credentialsOf(files: CertificateFiles, { ca, crl, logger }: TlsN
     ports: realPorts(),
     logger: logger ?? silentLogger,
   });
-  opened.add(credentials);
+  openCredentials.add(credentials);
   return credentials;
 }
 
@@ -38,5 +38,5 @@ export function tlsSockets(files: CertificateFiles, options: TlsNodeOptions): Tl
 
 /** Closes all credentials that the tests opened. Call it from `test.after`. */
 export function closeCredentials(): void {
-  for (const credentials of opened) credentials.close();
+  for (const credentials of openCredentials) credentials.close();
 }

@@ -17,7 +17,7 @@ import { type Lab, scenariosOf } from './tcp_lab.ts';
 import { closeCredentials, type TlsNodeOptions, tlsSockets } from './tls_lab.ts';
 
 const certificates = testCertificates();
-const stranger = testCertificates();
+const untrustedCertificates = testCertificates();
 const ca = certificates.ca.certificate;
 const LOOPBACK = ['127.0.0.1'];
 let issued = 0;
@@ -41,15 +41,15 @@ const [one, two, three] = [1, 2, 3].map((id) => nodeCertificate(id)) as [
 test.after(() => {
   closeCredentials();
   certificates.remove();
-  stranger.remove();
+  untrustedCertificates.remove();
 });
 
 const scenario = scenariosOf(test);
-const tls = (lab: Lab, id: number, files: CertificateFiles, options: Partial<TlsNodeOptions> = {}) =>
+const startTlsNode = (lab: Lab, id: number, files: CertificateFiles, options: Partial<TlsNodeOptions> = {}) =>
   lab.node(id, { sockets: tlsSockets(files, { ca, ...options }), preferredEndpointRetryMs: 30 });
 
 /** Returns the latest rejection reasons reported by the dialer and by the acceptor. */
-function refusals(lab: Lab): { dialer: string; acceptor: string } {
+function rejectionReasons(lab: Lab): { dialer: string; acceptor: string } {
   let [dialer, acceptor] = ['', ''];
   for (const event of lab.events) {
     if (event.type === 'connectFailed' && !event.error.retryable) dialer = event.error.message;
@@ -58,11 +58,14 @@ function refusals(lab: Lab): { dialer: string; acceptor: string } {
   return { dialer, acceptor };
 }
 
-async function refused(lab: Lab, from: TestNode, to: TestNode, reason: RegExp): Promise<void> {
+async function assertRejected(lab: Lab, from: TestNode, to: TestNode, reason: RegExp): Promise<void> {
   lab.events.length = 0;
   from.transport.setPeer(to.id, to.address);
-  await until(() => refusals(lab).dialer !== '' && refusals(lab).acceptor !== '', 'both ends know why');
-  const { dialer, acceptor } = refusals(lab);
+  await until(
+    () => rejectionReasons(lab).dialer !== '' && rejectionReasons(lab).acceptor !== '',
+    'both ends know why',
+  );
+  const { dialer, acceptor } = rejectionReasons(lab);
   assert.match(dialer, reason);
   assert.match(acceptor, reason);
   assert.is(from.connected.size, 0);
@@ -71,7 +74,7 @@ async function refused(lab: Lab, from: TestNode, to: TestNode, reason: RegExp): 
 }
 
 scenario('a node is refused with a certificate that is not its own, and both ends log why', async (lab) => {
-  const acceptor = await tls(lab, 1, one, { crl: certificates.revocationList });
+  const acceptor = await startTlsNode(lab, 1, one, { crl: certificates.revocationList });
   const expired = nodeCertificate(7, certificates, { nowMs: Date.now() - 9 * 86_400_000, days: 2 });
   const revoked = { ...certificates.revoked };
   for (const [id, files, reason] of [
@@ -80,45 +83,50 @@ scenario('a node is refused with a certificate that is not its own, and both end
       two,
       /node 3 showed the certificate of node-2 for kvorum:\/\/main\/2.* should be for kvorum:\/\/main\/3/,
     ],
-    [3, nodeCertificate(3, stranger), /an authority that is not in the trusted file/],
+    [3, nodeCertificate(3, untrustedCertificates), /an authority that is not in the trusted file/],
     [3, nodeCertificate(3, certificates, { uris: ['kvorum://other/3'] }), /should be for kvorum:\/\/main\/3/],
     [7, expired, /has expired/],
     [5, revoked, /is revoked/],
   ] as const) {
-    const dialer = await tls(lab, id, files);
-    await refused(lab, dialer, acceptor, reason);
+    const dialer = await startTlsNode(lab, id, files);
+    await assertRejected(lab, dialer, acceptor, reason);
   }
   connect({ ...parseAddress(acceptor.address), maxVersion: 'TLSv1.2', rejectUnauthorized: false }).on(
     'error',
     () => {},
   );
   await until(
-    () => /the TLS handshake failed/.test(refusals(lab).acceptor),
+    () => /the TLS handshake failed/.test(rejectionReasons(lab).acceptor),
     'an earlier version of TLS is reported',
   );
   const plain = await lab.node(6);
-  await refused(lab, plain, acceptor, /a connection without TLS/);
+  await assertRejected(lab, plain, acceptor, /a connection without TLS/);
 });
 
 scenario('the node that is dialed must show its own certificate, too', async (lab) => {
-  const dialer = await tls(lab, 1, one);
-  await refused(lab, dialer, await tls(lab, 2, three), /node 2 showed the certificate of node-3/);
-  await refused(
+  const dialer = await startTlsNode(lab, 1, one);
+  await assertRejected(
     lab,
     dialer,
-    await tls(lab, 2, nodeCertificate(2, stranger), { ca }),
+    await startTlsNode(lab, 2, three),
+    /node 2 showed the certificate of node-3/,
+  );
+  await assertRejected(
+    lab,
+    dialer,
+    await startTlsNode(lab, 2, nodeCertificate(2, untrustedCertificates), { ca }),
     /an authority that is not/,
   );
 });
 
 scenario('a peer without TLS is reached without it, and over TLS once it has some', async (lab) => {
-  const modern = await tls(lab, 1, one, { allowsPlain: true });
+  const modern = await startTlsNode(lab, 1, one, { allowsPlain: true });
   const plain = await lab.node(2);
   const { proxy, address } = await lab.proxy(plain.address);
   modern.transport.setPeer(2, address);
   plain.transport.setPeer(1, modern.address);
   await until(() => modern.connected.has(2) && plain.connected.has(1), 'both are connected');
-  await modern.sendSurely(2, [Buffer.from('plain')]);
+  await modern.sendWithRetry(2, [Buffer.from('plain')]);
   await until(() => plain.inbox.length === 1, 'it arrived');
   const connectedAt = () =>
     lab.events
@@ -127,21 +135,26 @@ scenario('a peer without TLS is reached without it, and over TLS once it has som
   assert.is(connectedAt(), `plain://${address}`);
   // The existing connection stays open while new ones reach a TLS node, as after a restart that the dialer
   // did not notice.
-  const next = await tls(lab, 2, two, { allowsPlain: true });
+  const next = await startTlsNode(lab, 2, two, { allowsPlain: true });
   proxy.target = next.address;
   await until(() => connectedAt() === address, 'it is reached over TLS');
-  await modern.sendSurely(2, [Buffer.from('over TLS')]);
+  await modern.sendWithRetry(2, [Buffer.from('over TLS')]);
   await until(() => next.inbox.length === 1, 'it arrived');
 });
 
 scenario('a refused certificate is no reason to connect without TLS', async (lab) => {
-  const dialer = await tls(lab, 1, one, { allowsPlain: true });
-  await refused(lab, dialer, await tls(lab, 2, three, { allowsPlain: true }), /should be for/);
+  const dialer = await startTlsNode(lab, 1, one, { allowsPlain: true });
+  await assertRejected(
+    lab,
+    dialer,
+    await startTlsNode(lab, 2, three, { allowsPlain: true }),
+    /should be for/,
+  );
   assert.not(lab.events.some((event) => event.type === 'connected'));
 });
 
 /** Sets up TLS files that a test can replace while the node runs. */
-function replaceable(name: string, files: CertificateFiles) {
+function rotatableTlsFiles(name: string, files: CertificateFiles) {
   const path = (kind: string): string => join(certificates.directory, `live-${name}-${kind}.pem`);
   const [certificate, key, trusted, crl] = ['certificate', 'key', 'ca', 'crl'].map(path) as [
     string,
@@ -160,9 +173,9 @@ function replaceable(name: string, files: CertificateFiles) {
 }
 
 scenario('after a change of certificates connections are renewed and no frame is lost', async (lab) => {
-  const live = replaceable('a', one);
-  const a = await tls(lab, 1, live.files, { ca: live.ca });
-  const b = await tls(lab, 2, two);
+  const live = rotatableTlsFiles('a', one);
+  const a = await startTlsNode(lab, 1, live.files, { ca: live.ca });
+  const b = await startTlsNode(lab, 2, two);
   const { proxy, address } = await lab.proxy(b.address);
   a.transport.setPeer(2, address);
   b.transport.setPeer(1, a.address);
@@ -183,9 +196,9 @@ scenario('after a change of certificates connections are renewed and no frame is
 });
 
 scenario('a node whose certificate is revoked loses its connections, both ways', async (lab) => {
-  const live = replaceable('b', one);
-  const a = await tls(lab, 1, live.files, { ca: live.ca, crl: live.crl });
-  const [b, c] = [await tls(lab, 2, two), await tls(lab, 3, three)];
+  const live = rotatableTlsFiles('b', one);
+  const a = await startTlsNode(lab, 1, live.files, { ca: live.ca, crl: live.crl });
+  const [b, c] = [await startTlsNode(lab, 2, two), await startTlsNode(lab, 3, three)];
   for (const peer of [b, c]) {
     a.transport.setPeer(peer.id, peer.address);
     peer.transport.setPeer(1, a.address);
@@ -193,24 +206,24 @@ scenario('a node whose certificate is revoked loses its connections, both ways',
   await until(() => a.connected.size === 2 && b.connected.has(1) && c.connected.has(1), 'all are connected');
   writeFileSync(live.crl, issueRevocationList(certificates.ca, [two.certificatePem], { nowMs: Date.now() }));
   await until(() => !a.connected.has(2) && !b.connected.has(1), 'the revoked node is out');
-  await until(() => /node 2 .* is revoked/.test(refusals(lab).dialer), 'it is told why');
-  await c.sendSurely(1, [Buffer.from('still there')]);
+  await until(() => /node 2 .* is revoked/.test(rejectionReasons(lab).dialer), 'it is told why');
+  await c.sendWithRetry(1, [Buffer.from('still there')]);
   await until(() => a.inbox.length === 1, 'the other one is heard');
   assert.equal([a.connected.has(3), a.lost.length, c.lost.length], [true, 1, 0]);
 });
 
 scenario('many small frames of one turn leave in few TLS records', async (lab) => {
-  const [a, b] = [await tls(lab, 1, one), await tls(lab, 2, two)];
+  const [a, b] = [await startTlsNode(lab, 1, one), await startTlsNode(lab, 2, two)];
   const { proxy, address } = await lab.proxy(b.address);
   a.transport.setPeer(2, address);
-  await a.sendSurely(2, [new Uint8Array(1)]);
+  await a.sendWithRetry(2, [new Uint8Array(1)]);
   await until(() => b.inbox.length === 1, 'it arrived');
-  const before = proxy.bytesPassed;
+  const before = proxy.bytesForwarded;
   for (let i = 0; i < 1000; i++) a.transport.send(2, [new Uint8Array(5)]);
   await until(() => b.inbox.length === 1001, 'all have arrived');
   // Each frame takes 10 bytes: a 5-byte payload, its kind and its length. One TLS record per frame would add
   // 22 bytes each.
-  const overhead = proxy.bytesPassed - before - 1000 * 10;
+  const overhead = proxy.bytesForwarded - before - 1000 * 10;
   assert.ok(overhead < 1000, `${overhead} bytes more`);
 });
 

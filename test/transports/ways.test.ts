@@ -9,35 +9,35 @@ import { until } from '../waiting.ts';
 import { type Lab, scenariosOf } from './tcp_lab.ts';
 
 const scenario = scenariosOf(test);
-const QUICKLY = { preferredEndpointRetryMs: 50 };
+const FAST_FAILBACK = { preferredEndpointRetryMs: 50 };
 
 /** Starts nodes `a` and `b`, with `b` reachable through two proxies, `best` and `second`. */
-async function peerAtTwoPlaces(lab: Lab) {
-  const a = await lab.node(1, QUICKLY);
+async function peerWithTwoAddresses(lab: Lab) {
+  const a = await lab.node(1, FAST_FAILBACK);
   const b = await lab.node(2);
   const [best, second] = [await lab.proxy(b.address), await lab.proxy(b.address)];
   return { a, b, best, second };
 }
 
 scenario('the first address that answers is used, and the best one again once it works', async (lab) => {
-  const { a, b, best, second } = await peerAtTwoPlaces(lab);
+  const { a, b, best, second } = await peerWithTwoAddresses(lab);
   const down = await lab.server((socket) => socket.destroy());
   a.transport.setPeer(2, `${down.address},${second.address}`);
   await until(() => a.connected.has(2), 'connected');
-  await a.sendSurely(2, [Buffer.from('by the second')]);
+  await a.sendWithRetry(2, [Buffer.from('by the second')]);
   await until(() => b.inbox.length === 1, 'it arrived');
   assert.is(second.proxy.accepted, 1);
   assert.not(a.unreachable.has(2), 'a peer that has another place is not out of reach');
   a.transport.setPeer(2, `${best.address},${second.address}`);
   await until(() => best.proxy.accepted === 1 && a.lost.length === 1, 'the best one is used');
-  await a.sendSurely(2, [Buffer.from('by the best')]);
+  await a.sendWithRetry(2, [Buffer.from('by the best')]);
   await until(() => b.inbox.length === 2, 'it arrived');
-  best.proxy.cut();
+  best.proxy.dropConnections();
   await until(() => a.connected.has(2) && best.proxy.accepted === 2, 'connected again, to the best one');
 });
 
 scenario('frames pass in order and once while the address changes again and again', async (lab) => {
-  const { a, b, best, second } = await peerAtTwoPlaces(lab);
+  const { a, b, best, second } = await peerWithTwoAddresses(lab);
   a.transport.setPeer(2, best.address);
   let sent = 0;
   for (let move = 1; move <= 10; move++) {
@@ -64,7 +64,7 @@ scenario('frames pass in order and once while the address changes again and agai
 });
 
 scenario('while a better address does not answer, the connection that works stays', async (lab) => {
-  const { a, b, second } = await peerAtTwoPlaces(lab);
+  const { a, b, second } = await peerWithTwoAddresses(lab);
   const tried: number[] = [];
   const down = await lab.server((socket) => {
     tried.push(1);
@@ -73,17 +73,17 @@ scenario('while a better address does not answer, the connection that works stay
   a.transport.setPeer(2, `${down.address},${second.address}`);
   await until(() => a.connected.has(2) && tried.length > 3, 'the better one was tried again');
   assert.equal([a.lost.length, second.proxy.accepted], [0, 1]);
-  await a.sendSurely(2, [Buffer.from('still there')]);
+  await a.sendWithRetry(2, [Buffer.from('still there')]);
   await until(() => b.inbox.length === 1, 'it arrived');
 });
 
 scenario('a peer is found where it was when its new address leads nowhere', async (lab) => {
-  const { a, best } = await peerAtTwoPlaces(lab);
+  const { a, best } = await peerWithTwoAddresses(lab);
   const down = await lab.server((socket) => socket.destroy());
   a.transport.setPeer(2, best.address);
   await until(() => a.connected.has(2), 'connected');
   a.transport.setPeer(2, down.address);
-  best.proxy.cut();
+  best.proxy.dropConnections();
   await until(() => best.proxy.accepted === 2 && a.connected.has(2), 'connected again');
 });
 

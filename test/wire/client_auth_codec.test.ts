@@ -19,7 +19,7 @@ import {
 } from '../../src/wire/client/client_auth_codec.ts';
 import type { AuthRequest } from '../../src/wire/messages/auth_messages.ts';
 import { test } from '../suite.ts';
-import { authChange, authState, mutation, plain, safeInteger, spoil } from './command_arbitraries.ts';
+import { applyMutation, authChange, authState, mutation, plain, safeInteger } from './command_arbitraries.ts';
 
 const text = fc.string({ unit: 'grapheme', maxLength: 20 });
 const request: fc.Arbitrary<AuthRequest> = fc.oneof(
@@ -41,24 +41,24 @@ const request: fc.Arbitrary<AuthRequest> = fc.oneof(
 const credentials = fc.oneof(fc.record({ user: text, password: text }), fc.record({ token: text }));
 const role = authState.map(({ roles }) => roles[0] ?? { name: 'r', grants: [] });
 
-interface Form<T> {
+interface CodecCase<T> {
   readonly values: fc.Arbitrary<T>;
   readonly write: (writer: ByteWriter, value: T) => void;
   readonly read: (reader: ByteReader) => T;
 }
-const form = <T>(one: Form<T>): Form<unknown> => one as unknown as Form<unknown>;
-const FORMS: readonly (readonly [string, Form<unknown>])[] = [
-  ['a change', form({ values: request, write: writeAuthRequest, read: readAuthRequest })],
-  ['credentials', form({ values: credentials, write: writeCredentials, read: readCredentials })],
-  ['a role', form({ values: role, write: writeRole, read: readRole })],
+const codecCase = <T>(one: CodecCase<T>): CodecCase<unknown> => one as unknown as CodecCase<unknown>;
+const CODEC_CASES: readonly (readonly [string, CodecCase<unknown>])[] = [
+  ['a change', codecCase({ values: request, write: writeAuthRequest, read: readAuthRequest })],
+  ['credentials', codecCase({ values: credentials, write: writeCredentials, read: readCredentials })],
+  ['a role', codecCase({ values: role, write: writeRole, read: readRole })],
   [
     'a user',
-    form({ values: fc.record({ name: text, roles: fc.array(text) }), write: writeUser, read: readUser }),
+    codecCase({ values: fc.record({ name: text, roles: fc.array(text) }), write: writeUser, read: readUser }),
   ],
-  ['names', form({ values: fc.array(text), write: writeNames, read: readNames })],
+  ['names', codecCase({ values: fc.array(text), write: writeNames, read: readNames })],
   [
     'a status',
-    form({
+    codecCase({
       values: fc.record({ enabled: fc.boolean(), authRevision: safeInteger }),
       write: writeAuthStatus,
       read: readAuthStatus,
@@ -66,7 +66,7 @@ const FORMS: readonly (readonly [string, Form<unknown>])[] = [
   ],
 ];
 
-for (const [name, { values, write, read }] of FORMS) {
+for (const [name, { values, write, read }] of CODEC_CASES) {
   test(`${name} comes back as it was; spoilt, it is another or a KvError`, () => {
     fc.assert(
       fc.property(values, mutation, (value, how) => {
@@ -77,7 +77,7 @@ for (const [name, { values, write, read }] of FORMS) {
         assert.equal(plain(read(reader)), plain(value));
         reader.expectEnd();
         try {
-          read(new ByteReader(spoil(bytes, how)));
+          read(new ByteReader(applyMutation(bytes, how)));
         } catch (error) {
           if (!(error instanceof KvError)) throw error;
           assert.is(error.code, 'PROTOCOL');

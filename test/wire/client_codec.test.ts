@@ -247,11 +247,11 @@ const cases = [
 ];
 
 /** Recursively converts byte views to plain arrays, so that a Buffer equals a Uint8Array. */
-function plain(value: unknown): unknown {
+function toComparable(value: unknown): unknown {
   if (value instanceof Uint8Array) return [...value];
-  if (Array.isArray(value)) return value.map(plain);
+  if (Array.isArray(value)) return value.map(toComparable);
   if (typeof value !== 'object' || value === null) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, inner]) => [name, plain(inner)]));
+  return Object.fromEntries(Object.entries(value).map(([name, inner]) => [name, toComparable(inner)]));
 }
 
 for (const { name, values, write, read } of cases) {
@@ -261,7 +261,7 @@ for (const { name, values, write, read } of cases) {
         const writer = new ByteWriter();
         write(writer, value);
         const encoded = writer.copy();
-        assert.equal(plain(read(new ByteReader(encoded))), plain(value));
+        assert.equal(toComparable(read(new ByteReader(encoded))), toComparable(value));
         const at = encoded.length === 0 ? 0 : position % encoded.length;
         const damaged = cut ? encoded.slice(0, at) : encoded.map((old, index) => (index === at ? byte : old));
         try {
@@ -366,8 +366,8 @@ test('a stream of frames is cut the same however its bytes arrive', () => {
         }
         assert.is(reader.unreadBytes, 0);
         assert.equal(
-          seen.map(plain),
-          frames.map(([opcode, requestId, payload]) => plain({ opcode, requestId, payload })),
+          seen.map(toComparable),
+          frames.map(([opcode, requestId, payload]) => toComparable({ opcode, requestId, payload })),
         );
       },
     ),

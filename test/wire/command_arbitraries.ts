@@ -158,7 +158,7 @@ export const authState: fc.Arbitrary<AuthState> = fc
       .map(([one, passwordHash, held], at) => ({ name: one, passwordHash, generation: at, roles: held })),
     roles: [...new Map(roles.map((role) => [role[0], role] as const)).values()]
       .sort((a, b) => byText(a[0], b[0]))
-      .map(([one, grants]) => ({ name: one, grants: distinct(grants) })),
+      .map(([one, grants]) => ({ name: one, grants: normalizeGrants(grants) })),
     sessions: sessions.map((user, at) => ({ session: 5 * at + 1, user })),
   }));
 
@@ -166,7 +166,7 @@ export const authState: fc.Arbitrary<AuthState> = fc
  * Sorts grants and removes duplicate key ranges. A missing `end` sorts first. Drops grants with an empty
  * `end`, which a store never holds.
  */
-function distinct(grants: readonly Grant[]): Grant[] {
+function normalizeGrants(grants: readonly Grant[]): Grant[] {
   const none = new Uint8Array(0);
   const sorted = grants
     .filter(({ end }) => end === undefined || end.length > 0)
@@ -352,7 +352,7 @@ export const mutation: fc.Arbitrary<Mutation> = fc.record({
   ),
 });
 
-export function spoil(bytes: Uint8Array, { cut, append, changes }: Mutation): Uint8Array {
+export function applyMutation(bytes: Uint8Array, { cut, append, changes }: Mutation): Uint8Array {
   const spoilt = Uint8Array.of(...bytes.subarray(0, Math.max(0, bytes.length - cut)), ...append);
   for (const { at, to } of changes) if (spoilt.length > 0) spoilt[at % spoilt.length] = to;
   return spoilt;

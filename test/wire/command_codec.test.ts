@@ -18,7 +18,7 @@ import { bytes } from '../bytes.ts';
 import { compare, key, LIMITS, nested, put, range, remove, touch, txn, write } from '../kv/commands.ts';
 import { codeOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { command, mutation, plain, spoil } from './command_arbitraries.ts';
+import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
 test('a command comes back as it was, its bytes end to end', () => {
   fc.assert(
@@ -78,7 +78,7 @@ test('spoilt bytes give a KvError or a command with this one encoding; nothing e
   let taken = 0;
   fc.assert(
     fc.property(command, mutation, (one, how) => {
-      const spoilt = spoil(encodeCommand(one), how);
+      const spoilt = applyMutation(encodeCommand(one), how);
       try {
         const decoded = decodeCommand(spoilt);
         assert.equal([...encodeCommand(decoded)], [...spoilt], 'one command, one encoding');

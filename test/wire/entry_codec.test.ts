@@ -5,7 +5,7 @@ import { KvError } from '../../src/errors.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeEntry, EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.ts';
 import { test } from '../suite.ts';
-import { command, mutation, plain, spoil } from './command_arbitraries.ts';
+import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
 test('an entry carries its time and its commands, in order; its size is known beforehand', () => {
   const builder = new EntryBuilder();
@@ -40,7 +40,7 @@ test('spoilt entries give a KvError or whole commands', () => {
       for (const one of commands) builder.add(encodeCommand(one));
       let count = 0;
       try {
-        decodeEntry(spoil(builder.finish(5), how), () => count++);
+        decodeEntry(applyMutation(builder.finish(5), how), () => count++);
       } catch (error) {
         if (!(error instanceof KvError)) throw error;
         refused++;

@@ -38,7 +38,7 @@ const limits: fc.Arbitrary<StateMachineLimits> = fc.record(
 );
 
 /** All limits are zero, so any command that is checked against them is rejected. */
-const NONE: StateMachineLimits = {
+const ZERO_LIMITS: StateMachineLimits = {
   maxCommandBytes: 0,
   maxDeleteRangeKeys: 0,
   maxSessions: 0,
@@ -104,7 +104,10 @@ test('what does not depend on limits ends alike under any', () => {
         if (command.type !== 'asUser') assert.is(dependsOnLimits(encodeCommand(asUser(command))), depends);
         const context = { index: ++one.index, term: 1, timeMs: one.timeMs, limits: LIMITS };
         const result = one.machine.apply(context, command);
-        assert.equal(other.machine.apply({ ...context, limits: depends ? LIMITS : NONE }, command), result);
+        assert.equal(
+          other.machine.apply({ ...context, limits: depends ? LIMITS : ZERO_LIMITS }, command),
+          result,
+        );
         if (!depends) free++;
       }
       assert.equal(encodeState(other.machine.captureState()), encodeState(one.machine.captureState()));

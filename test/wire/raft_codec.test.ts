@@ -73,19 +73,19 @@ const message: fc.Arbitrary<Message> = fc.oneof(append, append, chunk, ...plainM
  * Recursively converts byte arrays to hex for comparison, because decoding may return a different array
  * class.
  */
-function plain(value: unknown): unknown {
+function toComparable(value: unknown): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex');
-  if (Array.isArray(value)) return value.map(plain);
+  if (Array.isArray(value)) return value.map(toComparable);
   if (typeof value !== 'object' || value === null) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, inner]) => [name, plain(inner)]));
+  return Object.fromEntries(Object.entries(value).map(([name, inner]) => [name, toComparable(inner)]));
 }
 
-const refusal = (payload: Uint8Array) => failureIfAnySync(() => decodeMessage(payload));
+const decodeFailure = (payload: Uint8Array) => failureIfAnySync(() => decodeMessage(payload));
 
 test('every message comes back as it was sent', () => {
   fc.assert(
     fc.property(message, (sent) => {
-      assert.equal(plain(decodeMessage(Buffer.concat(encodeMessage(sent)))), plain(sent));
+      assert.equal(toComparable(decodeMessage(Buffer.concat(encodeMessage(sent)))), toComparable(sent));
     }),
     { numRuns: 1000 },
   );
@@ -96,7 +96,7 @@ test('one message has one encoding: what decodes encodes to the same bytes, even
     fc.property(message, fc.nat(), fc.nat({ max: 255 }), (sent, place, byte) => {
       const payload = Buffer.concat(encodeMessage(sent));
       payload[place % payload.length] = byte;
-      if (refusal(payload) !== undefined) return;
+      if (decodeFailure(payload) !== undefined) return;
       assert.ok(Buffer.concat(encodeMessage(decodeMessage(payload))).equals(payload));
     }),
     { numRuns: 1000 },
@@ -110,12 +110,12 @@ test('cut, lengthened, mutated and random bytes are refused with PROTOCOL or UNS
     fc.property(message, fc.nat(), bytes, (sent, place, noise) => {
       const payload = Buffer.concat(encodeMessage(sent));
       const cut = place % payload.length;
-      allowed(refusal(payload.subarray(0, cut)));
-      allowed(refusal(Buffer.concat([payload.subarray(0, cut), noise, payload.subarray(cut)])));
-      allowed(refusal(Buffer.concat([payload.subarray(0, cut), noise])));
-      allowed(refusal(noise));
+      allowed(decodeFailure(payload.subarray(0, cut)));
+      allowed(decodeFailure(Buffer.concat([payload.subarray(0, cut), noise, payload.subarray(cut)])));
+      allowed(decodeFailure(Buffer.concat([payload.subarray(0, cut), noise])));
+      allowed(decodeFailure(noise));
       if (sent.type !== 'snapshotChunkRequest')
-        assert.is(refusal(Buffer.concat([payload, Buffer.from([0])]))?.code, 'PROTOCOL');
+        assert.is(decodeFailure(Buffer.concat([payload, Buffer.from([0])]))?.code, 'PROTOCOL');
     }),
     { numRuns: 1000 },
   );
@@ -160,19 +160,22 @@ test('the bytes of version 1 stay what they are', () => {
 });
 
 test('another version, an unknown type, an unknown kind and impossible counts are named', () => {
-  assert.is(refusal(Buffer.from([2, 7, 1, 1, 1, 1, 1]))?.code, 'UNSUPPORTED_VERSION');
-  assert.match(refusal(Buffer.from([1, 14, 1, 1, 1]))?.message ?? '', 'type 14');
-  assert.is(refusal(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 1, 3, 3, 0]))?.code, 'PROTOCOL');
+  assert.is(decodeFailure(Buffer.from([2, 7, 1, 1, 1, 1, 1]))?.code, 'UNSUPPORTED_VERSION');
+  assert.match(decodeFailure(Buffer.from([1, 14, 1, 1, 1]))?.message ?? '', 'type 14');
+  assert.is(decodeFailure(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 1, 3, 3, 0]))?.code, 'PROTOCOL');
   // The entry's term is higher than the leader's.
-  assert.is(refusal(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 1, 4, 0, 0]))?.code, 'PROTOCOL');
+  assert.is(decodeFailure(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 1, 4, 0, 0]))?.code, 'PROTOCOL');
   // The entry count exceeds the remaining bytes. The decoder must reject it before allocating an array.
-  assert.is(refusal(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f]))?.code, 'PROTOCOL');
+  assert.is(
+    decodeFailure(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f]))?.code,
+    'PROTOCOL',
+  );
   const lastIndexes = Buffer.concat(
     encodeMessage({ ...request, prevIndex: Number.MAX_SAFE_INTEGER, entries: [] }),
   );
-  assert.is(refusal(lastIndexes), undefined);
+  assert.is(decodeFailure(lastIndexes), undefined);
   lastIndexes[lastIndexes.length - 1] = 1;
-  assert.is(refusal(Buffer.concat([lastIndexes, Buffer.from([1, 0, 0])]))?.code, 'PROTOCOL');
+  assert.is(decodeFailure(Buffer.concat([lastIndexes, Buffer.from([1, 0, 0])]))?.code, 'PROTOCOL');
 });
 
 test('a snapshot chunk beyond the end of its snapshot and a configuration of thousands are refused', () => {
@@ -191,14 +194,14 @@ test('a snapshot chunk beyond the end of its snapshot and a configuration of tho
     offset: 5,
     data: new Uint8Array(6),
   };
-  assert.match(refusal(Buffer.concat(encodeMessage(sent)))?.message ?? '', 'beyond');
+  assert.match(decodeFailure(Buffer.concat(encodeMessage(sent)))?.message ?? '', 'beyond');
   const crowd = Array.from({ length: 5000 }, (_, i) => i);
   const large: Message = {
     ...sent,
     data: new Uint8Array(0),
     snapshot: { ...snapshot, configuration: { ...snapshot.configuration, voters: crowd } },
   };
-  assert.match(refusal(Buffer.concat(encodeMessage(large)))?.message ?? '', '5000');
+  assert.match(decodeFailure(Buffer.concat(encodeMessage(large)))?.message ?? '', '5000');
 });
 
 test('entries that do not follow each other are a bug of the caller', () => {

@@ -13,16 +13,16 @@ import {
   encodeResult,
 } from '../../src/wire/commands/result_codec.ts';
 import { test } from '../suite.ts';
-import { event, mutation, plain, record, result, spoil } from './command_arbitraries.ts';
+import { applyMutation, event, mutation, plain, record, result } from './command_arbitraries.ts';
 
-interface Form<T> {
+interface CodecCase<T> {
   readonly name: string;
   readonly values: fc.Arbitrary<T>;
   readonly encode: (value: T, writer: ByteWriter) => void;
   readonly decode: (reader: ByteReader) => T;
 }
 
-function check<T>({ name, values, encode, decode }: Form<T>): void {
+function testCodec<T>({ name, values, encode, decode }: CodecCase<T>): void {
   test(`${name}: comes back as it was`, () => {
     fc.assert(
       fc.property(values, (value) => {
@@ -42,13 +42,13 @@ function check<T>({ name, values, encode, decode }: Form<T>): void {
       fc.property(values, mutation, (value, how) => {
         const writer = new ByteWriter();
         encode(value, writer);
-        const spoilt = spoil(writer.finish(), how);
+        const spoilt = applyMutation(writer.finish(), how);
         const reader = new ByteReader(spoilt);
         try {
           const decoded = decode(reader);
           encode(decoded, writer);
           // An unknown error code decodes as INTERNAL. Only then may re-encoding change the bytes.
-          if (!JSON.stringify(plain(decoded), bigints).includes('INTERNAL')) {
+          if (!JSON.stringify(plain(decoded), bigintReplacer).includes('INTERNAL')) {
             assert.equal([...writer.view()], [...spoilt.subarray(0, reader.offset)]);
           }
         } catch (error) {
@@ -63,13 +63,13 @@ function check<T>({ name, values, encode, decode }: Form<T>): void {
   });
 }
 
-function bigints(_: string, value: unknown): unknown {
+function bigintReplacer(_: string, value: unknown): unknown {
   return typeof value === 'bigint' ? `${value}` : value;
 }
 
-check({ name: 'record', values: record, encode: encodeRecord, decode: decodeRecord });
-check({ name: 'event', values: event, encode: encodeEvent, decode: decodeEvent });
-check({ name: 'result', values: result, encode: encodeResult, decode: decodeResult });
+testCodec({ name: 'record', values: record, encode: encodeRecord, decode: decodeRecord });
+testCodec({ name: 'event', values: event, encode: encodeEvent, decode: decodeEvent });
+testCodec({ name: 'result', values: result, encode: encodeResult, decode: decodeResult });
 
 test('refused: unknown kinds, results that nest too deep, numbers written out that need not be', () => {
   const codeOf = (decode: (reader: ByteReader) => unknown, ...list: number[]): string => {

@@ -9,9 +9,17 @@ import type { KvState } from '../../src/kv/state_machine.ts';
 import type { TimeRows } from '../../src/kv/time_index.ts';
 import { decodeState, encodeState, STATE_VERSION } from '../../src/wire/state_codec.ts';
 import { put, remove, Store, txn, write } from '../kv/commands.ts';
-import { isProtocol } from '../outcomes.ts';
+import { isProtocolError } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { alarms, authState, mutation, plain, quotaStates, result, spoil } from './command_arbitraries.ts';
+import {
+  alarms,
+  applyMutation,
+  authState,
+  mutation,
+  plain,
+  quotaStates,
+  result,
+} from './command_arbitraries.ts';
 import { leasesState } from './lease_arbitraries.ts';
 
 const session = fc.record({
@@ -103,7 +111,7 @@ test('spoilt states give a KvError or a state with these bytes', () => {
   let refused = 0;
   fc.assert(
     fc.property(state, mutation, (one, how) => {
-      const spoilt = spoil(encodeState(one), how);
+      const spoilt = applyMutation(encodeState(one), how);
       try {
         const decoded = decodeState(spoilt);
         // An unknown error code decodes as INTERNAL. Only then may re-encoding change the bytes.
@@ -121,8 +129,8 @@ test('spoilt states give a KvError or a state with these bytes', () => {
   assert.ok(refused > 100);
 });
 
-const RAISED = { type: 'nospace', member: 1, byNode: true } as const;
-const FIRST: TimeRows = { ms: [0], revisions: [1] };
+const NOSPACE_ALARM = { type: 'nospace', member: 1, byNode: true } as const;
+const INITIAL_TIME_ROWS: TimeRows = { ms: [0], revisions: [1] };
 
 test('refused: what no state machine can have captured', () => {
   const base: KvState = { ...EMPTY };
@@ -134,11 +142,14 @@ test('refused: what no state machine can have captured', () => {
     ['a session that was never opened', { ...base, sessions: [{ ...one, id: 10 }] }],
     ['sessions out of order', { ...base, sessions: [one, { ...one, id: 2 }] }],
     ['a session twice', { ...base, sessions: [one, one] }],
-    ['alarms out of order', { ...base, alarms: [RAISED, RAISED] }],
+    ['alarms out of order', { ...base, alarms: [NOSPACE_ALARM, NOSPACE_ALARM] }],
     ['times that go back', { ...base, times: { ms: [0, 1], revisions: [5, 5] } }],
     ['times that end before the present', { ...base, times: { ms: [0, 1], revisions: [1, 4] } }],
     ['times after the present', { ...base, times: { ms: [0, 2], revisions: [1, 5] } }],
-    ['a time that goes without saying', { ...base, revision: 1, compactRevision: 0, times: FIRST }],
+    [
+      'a time that goes without saying',
+      { ...base, revision: 1, compactRevision: 0, times: INITIAL_TIME_ROWS },
+    ],
     ['acknowledgedBelow 0', { ...base, sessions: [{ ...one, acknowledgedBelow: 0 }] }],
     ['a forgotten result', { ...base, sessions: [{ ...one, results: [{ sequence: 3, result: done }] }] }],
     [
@@ -149,7 +160,8 @@ test('refused: what no state machine can have captured', () => {
     ['a lease twice', { ...base, leases: leasesOf(7n, 7n) }],
   ];
   assert.is(decodeState(encodeState({ ...base, sessions: [one] })).sessions.length, 1);
-  for (const [what, wrong] of bad) assert.throws(() => decodeState(encodeState(wrong)), isProtocol, what);
+  for (const [what, wrong] of bad)
+    assert.throws(() => decodeState(encodeState(wrong)), isProtocolError, what);
   const bytes = encodeState(base);
   bytes[0] = STATE_VERSION + 1;
   assert.throws(

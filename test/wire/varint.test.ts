@@ -5,12 +5,12 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { ByteReader, ByteWriter, putVarint, varintBytes } from '../../src/wire/bytes/varint.ts';
-import { isProtocol } from '../outcomes.ts';
+import { isProtocolError } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { safeInteger, someBytes } from './command_arbitraries.ts';
 
-function refuses(bytes: number[], read: (reader: ByteReader) => unknown): void {
-  assert.throws(() => read(new ByteReader(Uint8Array.from(bytes))), isProtocol);
+function assertRejected(bytes: number[], read: (reader: ByteReader) => unknown): void {
+  assert.throws(() => read(new ByteReader(Uint8Array.from(bytes))), isProtocolError);
 }
 
 test('what was written is read back, and nothing else', () => {
@@ -69,31 +69,31 @@ test('a reader stays within the range that it was given', () => {
   const bytes = Uint8Array.from([9, 1, 2, 3, 9]);
   const reader = new ByteReader(bytes, 1, 4);
   assert.equal([...reader.view(2)], [1, 2]);
-  assert.throws(() => reader.u16(), isProtocol);
-  assert.throws(() => reader.expectEnd(), isProtocol);
-  assert.throws(() => reader.skip(2), isProtocol);
+  assert.throws(() => reader.u16(), isProtocolError);
+  assert.throws(() => reader.expectEnd(), isProtocolError);
+  assert.throws(() => reader.skip(2), isProtocolError);
   reader.skip(1);
-  assert.throws(() => reader.u8(), isProtocol);
+  assert.throws(() => reader.u8(), isProtocolError);
   assert.is(reader.reset(bytes).u8(), 9);
-  assert.throws(() => new ByteReader(bytes, 3, 6), isProtocol);
-  assert.throws(() => new ByteReader(bytes, 3, 2), isProtocol);
+  assert.throws(() => new ByteReader(bytes, 3, 6), isProtocolError);
+  assert.throws(() => new ByteReader(bytes, 3, 2), isProtocolError);
 });
 
 test('refused: cut off, too large, in a longer form than needed, counts that cannot be', () => {
-  refuses([], (reader) => reader.u8());
-  refuses([1, 2, 3], (reader) => reader.u32());
-  refuses([0, 0, 0, 0, 0, 0, 32, 0], (reader) => reader.u64());
-  refuses([0x80], (reader) => reader.varint());
-  refuses([0x80, 0], (reader) => reader.varint());
-  refuses([255, 255, 255, 255, 255, 255, 255, 31], (reader) => reader.varint());
-  refuses([255, 255, 255, 255, 255, 255, 255, 255, 1], (reader) => reader.varint());
-  refuses([2], (reader) => reader.bool());
-  refuses([5, 1, 2], (reader) => reader.byteString());
-  refuses([255, 255, 255, 255, 15], (reader) => reader.byteString());
-  refuses([2, 0xc3, 0x28], (reader) => reader.string());
-  refuses([3, 0, 0, 0, 0, 0], (reader) => reader.count(2));
-  refuses([255, 255, 255, 255, 255, 255, 255, 15], (reader) => reader.count(1));
-  refuses([9], (reader) => reader.varintUpTo(8, 'it'));
+  assertRejected([], (reader) => reader.u8());
+  assertRejected([1, 2, 3], (reader) => reader.u32());
+  assertRejected([0, 0, 0, 0, 0, 0, 32, 0], (reader) => reader.u64());
+  assertRejected([0x80], (reader) => reader.varint());
+  assertRejected([0x80, 0], (reader) => reader.varint());
+  assertRejected([255, 255, 255, 255, 255, 255, 255, 31], (reader) => reader.varint());
+  assertRejected([255, 255, 255, 255, 255, 255, 255, 255, 1], (reader) => reader.varint());
+  assertRejected([2], (reader) => reader.bool());
+  assertRejected([5, 1, 2], (reader) => reader.byteString());
+  assertRejected([255, 255, 255, 255, 15], (reader) => reader.byteString());
+  assertRejected([2, 0xc3, 0x28], (reader) => reader.string());
+  assertRejected([3, 0, 0, 0, 0, 0], (reader) => reader.count(2));
+  assertRejected([255, 255, 255, 255, 255, 255, 255, 15], (reader) => reader.count(1));
+  assertRejected([9], (reader) => reader.varintUpTo(8, 'it'));
   assert.is(new ByteReader(Uint8Array.of(2, 0, 0, 0, 0)).count(2), 2);
 });
 

@@ -139,7 +139,7 @@ export class EtcdDoor {
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
       timers: ports.timers,
-      answers: this.#responseBudget,
+      responseBudget: this.#responseBudget,
       ids: this.#ids,
     });
     const sweepMs = Math.min(MAX_SWEEP_MS, config.idleTimeoutMs / 4, handshakeTimeoutMs / 2);
@@ -245,7 +245,7 @@ export class EtcdDoor {
     const connection = new Http2Connection(stream, {
       limits: this.#http2Limits,
       ports: this.#options.ports,
-      answers,
+      responseBudget: answers,
       request: (one, head, end) =>
         isGrpc(findHeader(head.fields, 'content-type'))
           ? beginCall(host, one, head)

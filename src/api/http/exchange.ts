@@ -72,7 +72,7 @@ export interface Http1 {
 export interface Http1Options {
   readonly handler: HttpHandler;
   readonly maxBodyBytes: number;
-  readonly answers: ResponseBudget;
+  readonly responseBudget: ResponseBudget;
   readonly timers: Timers;
   readonly ids: RequestIds;
 }

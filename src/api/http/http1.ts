@@ -56,7 +56,7 @@ class Http1Server implements Http1 {
       stream.destroy();
       return;
     }
-    this.#outputs.set(stream, new Http1Output(stream, this.#options.answers, this.#batcher));
+    this.#outputs.set(stream, new Http1Output(stream, this.#options.responseBudget, this.#batcher));
     this.#server.emit('connection', stream);
   }
 

@@ -41,7 +41,7 @@ export interface Http2Options {
   readonly limits: Http2Limits;
   readonly ports: Ports;
   /** This connection's share of the response memory budget. */
-  readonly answers: ConnectionBudget;
+  readonly responseBudget: ConnectionBudget;
   /**
    * Called for each new request. Returns the receiver for its body, or undefined if the response was already
    * sent.
@@ -76,7 +76,7 @@ export class Http2Connection implements FrameHost {
   /** The highest stream id that the client has opened. */
   lastStreamId = 0;
   /** True while the connection is draining and rejects new streams. */
-  leaving = false;
+  draining = false;
   readonly #socket: ByteStream;
   readonly #frames = new FrameReader();
   readonly #incoming: IncomingFrames;
@@ -119,7 +119,7 @@ export class Http2Connection implements FrameHost {
 
   get hasRoom(): boolean {
     const { queuedBytes } = this.sender;
-    return queuedBytes < this.maxQueuedBytes && this.options.answers.mayAddTo(queuedBytes);
+    return queuedBytes < this.maxQueuedBytes && this.options.responseBudget.mayAddTo(queuedBytes);
   }
 
   get maxStreams(): number {
@@ -147,7 +147,7 @@ export class Http2Connection implements FrameHost {
   drained(): void {
     // A client that reads its responses counts as alive.
     this.#lastReceivedMs = this.#now();
-    if (!this.sender.hasWaiting) this.options.answers.recordProgress();
+    if (!this.sender.hasWaiting) this.options.responseBudget.recordProgress();
     this.#flush();
   }
 
@@ -174,7 +174,7 @@ export class Http2Connection implements FrameHost {
     const { idleTimeoutMs, handshakeTimeoutMs, requestTimeoutMs } = this.options.limits;
     const silentMs = nowMs - this.#lastReceivedMs;
     // Refresh the backlog, because a TLS socket flushes small writes later without emitting an event.
-    this.options.answers.setOutput(this.sender.queuedBytes);
+    this.options.responseBudget.setOutput(this.sender.queuedBytes);
     if (!this.#incoming.hasSettings) {
       if (silentMs >= handshakeTimeoutMs) this.destroy('no settings in time');
       return;
@@ -198,7 +198,7 @@ export class Http2Connection implements FrameHost {
 
   /** Like `goAway`, but still accepts streams already in transit, so the client need not retry them. */
   announceGoAway(reason: string): void {
-    if (this.#destroyed || this.leaving) return;
+    if (this.#destroyed || this.draining) return;
     writeGoAway(this.sender.out, MAX_STREAM_ID, REASON.NO_ERROR, reason);
     this.#flush();
     const timer = this.options.ports.timers.after(GOAWAY_GRACE_MS, () => this.goAway(reason));
@@ -207,8 +207,8 @@ export class Http2Connection implements FrameHost {
 
   /** Rejects new streams and closes the connection once the open ones complete. */
   goAway(reason = CLOSING): void {
-    if (this.#destroyed || this.leaving) return;
-    this.leaving = true;
+    if (this.#destroyed || this.draining) return;
+    this.draining = true;
     writeGoAway(this.sender.out, this.lastStreamId, REASON.NO_ERROR, reason);
     for (const stream of [...this.streams.values()]) stream.receiver?.goingAway();
     this.#flush();
@@ -218,7 +218,7 @@ export class Http2Connection implements FrameHost {
     if (this.#destroyed) return;
     this.#destroyed = true;
     this.#abortStreams();
-    this.options.answers.close();
+    this.options.responseBudget.close();
     this.#socket.destroy();
     this.options.closed(this, reason);
   }
@@ -323,12 +323,12 @@ export class Http2Connection implements FrameHost {
   #flush(): void {
     this.#flushScheduled = false;
     if (this.#destroyed) return;
-    const { answers } = this.options;
+    const { responseBudget } = this.options;
     const sentBytes = this.sender.pump();
-    if (sentBytes > 0) answers.recordProgress();
-    answers.writtenBytes += sentBytes;
+    if (sentBytes > 0) responseBudget.recordProgress();
+    responseBudget.writtenBytes += sentBytes;
     this.sender.flush();
-    answers.setOutput(this.sender.queuedBytes);
+    responseBudget.setOutput(this.sender.queuedBytes);
     // A socket that accepted everything emits no `drain`, so schedule the next send after other I/O.
     if (sentBytes > 0 && this.sender.hasWaiting && this.sender.socketBytes === 0)
       this.options.ports.timers.afterIo(this.#flushCallback);
@@ -337,9 +337,9 @@ export class Http2Connection implements FrameHost {
       this.sender.hasPausedStreams = false;
       for (const stream of this.streams.values()) stream.notifyIfDrained();
       this.sender.flush();
-      answers.setOutput(this.sender.queuedBytes);
+      responseBudget.setOutput(this.sender.queuedBytes);
     }
-    if (this.leaving && this.streams.size === 0) this.#end(CLOSING, false);
+    if (this.draining && this.streams.size === 0) this.#end(CLOSING, false);
   }
 
   /** Handles a connection error: sends GOAWAY, aborts all streams and closes. */

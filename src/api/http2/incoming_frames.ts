@@ -55,7 +55,7 @@ export interface FrameHost extends StreamHost {
   /** The highest stream id that the client has opened. */
   lastStreamId: number;
   /** True while the connection is draining and rejects new streams. */
-  readonly leaving: boolean;
+  readonly draining: boolean;
   nowMs(): number;
   /**
    * Called for each new request. Returns the receiver for its body, or undefined if the response was already
@@ -213,8 +213,8 @@ export class IncomingFrames {
     }
     connection.lastStreamId = streamId;
     const { maxStreams, streams } = connection;
-    if (connection.leaving || streams.size >= maxStreams) {
-      if (!connection.leaving) {
+    if (connection.draining || streams.size >= maxStreams) {
+      if (!connection.draining) {
         connection.onLimitHit(`all ${maxStreams} streams that a connection may have are in use`);
         connection.chargeReset();
       }

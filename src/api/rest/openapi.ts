@@ -45,7 +45,7 @@ export function openApiDocument(routes: readonly Route[]): Json {
 }
 
 function operationOf(route: Route): Json {
-  const { summary, parameters, body, bytes, answers, authenticates, isKeyed } = route;
+  const { summary, parameters, body, bytes, responses: answers, authenticates, isKeyed } = route;
   const { path, query, header } = parameters;
   const keyed = isKeyed ? [KEY_PARAMETER] : [];
   const responses = answers.map((answer) => [String(answer.status), responseOf(answer)] as const);

@@ -24,7 +24,7 @@ const DOCUMENT_ROUTE: Route = route({
   method: 'GET',
   path: '/v1/openapi.json',
   summary: 'Describes these routes.',
-  answers: [{ status: 200, description: 'An OpenAPI document', content: { [JSON_TYPE]: undefined } }],
+  responses: [{ status: 200, description: 'An OpenAPI document', content: { [JSON_TYPE]: undefined } }],
   async handle({ answer }) {
     document ??= JSON.stringify(openApiDocument(ROUTES));
     answer.send(200, JSON_TYPE, document);

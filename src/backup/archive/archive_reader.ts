@@ -117,7 +117,7 @@ export class ArchiveReader {
   async #open(name: string, kind: ObjectKind): Promise<Uint8Array> {
     const bytes = await this.#target.get(name);
     if (bytes === undefined)
-      throw new KvError('NOT_FOUND', `${name} is missing in ${this.#target.shownName}`, {
+      throw new KvError('NOT_FOUND', `${name} is missing in ${this.#target.displayName}`, {
         details: { file: name },
       });
     return openObject(name, kind, bytes, this.#key);

@@ -17,7 +17,7 @@ export interface ArchiveObject {
 
 export interface ArchiveTarget {
   /** The path or URL for display, without credentials. */
-  readonly shownName: string;
+  readonly displayName: string;
   /** Lists the objects whose names start with `prefix`. The order depends on the store. */
   list(prefix: string): AsyncIterable<ArchiveObject>;
   /** Returns undefined if the object does not exist. */

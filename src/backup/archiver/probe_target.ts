@@ -17,14 +17,14 @@ export async function probeTarget(target: ArchiveTarget, random: Random): Promis
   if (!(await target.putIfAbsent(name, bytes)))
     throw new KvError(
       'UNAVAILABLE',
-      `${target.shownName} refuses an object that is not there as one that is`,
+      `${target.displayName} refuses an object that is not there as one that is`,
     );
   const isConditional = !(await target.putIfAbsent(name, Buffer.from('second\n')));
   const found = await target.get(name);
   const names: string[] = [];
   for await (const object of target.list('probe/')) names.push(object.name);
   if (found === undefined || !names.includes(name))
-    throw new KvError('UNAVAILABLE', `${target.shownName} does not give back what was just written`);
+    throw new KvError('UNAVAILABLE', `${target.displayName} does not give back what was just written`);
   try {
     await target.delete(name);
     return { isConditional, undeletable: undefined };

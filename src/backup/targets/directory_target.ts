@@ -37,7 +37,7 @@ const NO_HARD_LINK_CODES: ReadonlySet<string> = new Set([
 ]);
 
 export class DirectoryTarget implements ArchiveTarget {
-  readonly shownName: string;
+  readonly displayName: string;
   readonly #path: string;
   readonly #ports: Ports;
   #closed = false;
@@ -46,7 +46,7 @@ export class DirectoryTarget implements ArchiveTarget {
   constructor(path: string, ports: Ports) {
     this.#path = path;
     this.#ports = ports;
-    this.shownName = path;
+    this.displayName = path;
   }
 
   /** Creates the directory if needed, and removes temporary files left by killed processes. */

@@ -48,14 +48,14 @@ interface S3Response {
   readonly status: number;
   readonly bytes: Uint8Array;
   /** True if the request was retried, so an earlier attempt may have taken effect. */
-  readonly isRepeated: boolean;
+  readonly wasRetried: boolean;
 }
 
 const NOT_FOUND_STATUSES: ReadonlySet<number> = new Set([404]);
 const RANGE_MISS_STATUSES: ReadonlySet<number> = new Set([404, 416]);
 
 export class S3Target implements ArchiveTarget {
-  readonly shownName: string;
+  readonly displayName: string;
   readonly #location: S3Location;
   readonly #region: string;
   readonly #base: string;
@@ -71,7 +71,7 @@ export class S3Target implements ArchiveTarget {
     this.#base = bucketUrl(bucket, this.#region, endpointOf(env));
     this.#credentials = new CredentialSource(env, ports.clock);
     this.#ports = ports;
-    this.shownName = `s3://${bucket}/${root}`;
+    this.displayName = `s3://${bucket}/${root}`;
   }
 
   async *list(prefix: string): AsyncGenerator<ArchiveObject, void, undefined> {
@@ -116,9 +116,9 @@ export class S3Target implements ArchiveTarget {
   async putIfAbsent(name: string, bytes: Uint8Array): Promise<boolean> {
     const headers = { 'if-none-match': '*' };
     const request = { method: 'PUT', name, headers, body: bytes, accepted: CONFLICT_STATUSES } as const;
-    const { status, isRepeated } = await this.#requestWithRetry({ ...request, expectedBytes: 0 });
+    const { status, wasRetried } = await this.#requestWithRetry({ ...request, expectedBytes: 0 });
     if (!CONFLICT_STATUSES.has(status)) return true;
-    if (!isRepeated) return false;
+    if (!wasRetried) return false;
     // An earlier attempt whose response was lost may have created the object.
     const found = await this.get(name);
     return found !== undefined && Buffer.compare(found, bytes) === 0;
@@ -134,21 +134,21 @@ export class S3Target implements ArchiveTarget {
 
   #throwIfNoBucket(name: string, bytes: Uint8Array): undefined {
     const xml = Buffer.from(bytes).toString();
-    if (xml.includes('NoSuchBucket')) throw s3Error(`${this.shownName}${name}`, 404, xml, this.#region);
+    if (xml.includes('NoSuchBucket')) throw s3Error(`${this.displayName}${name}`, 404, xml, this.#region);
     return undefined;
   }
 
   async #requestWithRetry(request: S3Request): Promise<S3Response> {
-    const what = `${this.shownName}${request.name ?? ''}`;
+    const what = `${this.displayName}${request.name ?? ''}`;
     for (let attempt = 1; ; attempt++) {
       let problem: KvError;
       try {
         const { status, bytes } = await this.#attempt(request);
         if ((status >= 200 && status < 300) || request.accepted?.has(status) === true)
-          return { status, bytes, isRepeated: attempt > 1 };
+          return { status, bytes, wasRetried: attempt > 1 };
         problem = s3Error(what, status, Buffer.from(bytes).toString(), this.#region);
       } catch (error) {
-        if (this.#closing.signal.aborted) throw new KvError('CANCELLED', `${this.shownName} is closed`);
+        if (this.#closing.signal.aborted) throw new KvError('CANCELLED', `${this.displayName} is closed`);
         if (error instanceof KvError) throw error;
         problem = new KvError('UNAVAILABLE', `${what}: ${reasonOf(error)}`, { cause: error });
       }

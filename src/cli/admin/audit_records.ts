@@ -38,8 +38,8 @@ export async function* readRecords(
   }
 }
 
-function fieldsOf({ bytes, isWhole }: LogLine): Fields | undefined {
-  if (!isWhole) return undefined;
+function fieldsOf({ bytes, isComplete }: LogLine): Fields | undefined {
+  if (!isComplete) return undefined;
   try {
     const parsed: unknown = JSON.parse(bytes.toString());
     return typeof parsed === 'object' && parsed !== null ? { ...parsed } : undefined;

@@ -40,7 +40,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
       import('../../observability/pino_logger.ts'),
     ]);
   const { target, key, ports } = await openArchive(flags, true);
-  const targetId = createHash('sha256').update(target.shownName).digest('hex').slice(0, 16);
+  const targetId = createHash('sha256').update(target.displayName).digest('hex').slice(0, 16);
   const client = (): ClusterClient =>
     new Client({ ...transport, ...credentials, ports, name: 'kvorum-backup' });
   const source = new ClusterLogSource(client, targetId);

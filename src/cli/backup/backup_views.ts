@@ -56,7 +56,7 @@ export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<v
   if (problems.length > 0) process.exitCode = EXIT_FAILED;
   if (isJson) {
     printJson({
-      ...{ place: target.shownName, ok: problems.length === 0, problems },
+      ...{ place: target.displayName, ok: problems.length === 0, problems },
       ranges: ranges.map(({ generation, from, to }) => ({
         ...{ generation: generation.name, cluster: generation.clusterId },
         ...{ from: pointJson(from), to: pointJson(to) },
@@ -69,7 +69,7 @@ export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<v
     });
     return;
   }
-  print(`backup        ${target.shownName}`);
+  print(`backup        ${target.displayName}`);
   for (const { from, to } of ranges)
     print(`can go back   from ${pointText(from)}\n              to   ${pointText(to)}`);
   for (const { after, before } of gaps)
@@ -131,7 +131,7 @@ export async function verifyBackup(flags: VerifyFlags, isJson: boolean): Promise
     else if (problem !== undefined) print(`NOT SOUND: ${problem}`);
   }
   if (objects === 0)
-    throw new KvError('NOT_FOUND', `${target.shownName} has no snapshot: there is nothing to verify`);
+    throw new KvError('NOT_FOUND', `${target.displayName} has no snapshot: there is nothing to verify`);
   if (problems > 0) process.exitCode = EXIT_FAILED;
   if (!isJson)
     print(problems === 0 ? `sound: ${objects} objects` : `${problems} of ${objects} objects are not sound`);

@@ -47,7 +47,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
     }
   const read = (section: string, name: string, value: unknown): unknown => {
     const known = knownSettings().find((one) => one.section === section && one.name === name);
-    if (known?.words?.includes('yes')) return booleanToYesNo(value);
+    if (known?.enumValues?.includes('yes')) return booleanToYesNo(value);
     if (typeof value !== 'string' || !known?.isNumber) return value;
     try {
       return parseAmount(name, value);

@@ -7,11 +7,11 @@ export interface KnownSetting {
   readonly name: string;
   readonly effect: string;
   readonly isNumber: boolean;
-  readonly usual: string | number | undefined;
-  readonly least: number | undefined;
-  readonly most: number | undefined;
+  readonly defaultValue: string | number | undefined;
+  readonly min: number | undefined;
+  readonly max: number | undefined;
   /** The allowed values if the setting is an enum. */
-  readonly words: readonly string[] | undefined;
+  readonly enumValues: readonly string[] | undefined;
 }
 
 let known: readonly KnownSetting[] | undefined;
@@ -39,9 +39,9 @@ function settingOf(section: string, name: string, schema: JsonSchema): KnownSett
     name,
     effect: description,
     isNumber: type === 'integer' || type === 'number',
-    usual: typeof usual === 'string' || typeof usual === 'number' ? usual : undefined,
-    least: minimum,
-    most: maximum,
-    words: words?.map(String),
+    defaultValue: typeof usual === 'string' || typeof usual === 'number' ? usual : undefined,
+    min: minimum,
+    max: maximum,
+    enumValues: words?.map(String),
   };
 }

@@ -72,16 +72,17 @@ export function page(): string {
 }
 
 function rowOf(setting: KnownSetting): string[] {
-  const { section, name, usual, effect } = setting;
-  const defaultText = typeof usual === 'number' ? formatAmount(name, usual) : usual || '-';
+  const { section, name, defaultValue, effect } = setting;
+  const defaultText =
+    typeof defaultValue === 'number' ? formatAmount(name, defaultValue) : defaultValue || '-';
   return [`\`${name}\`<br>\`${variableOf(section, name)}\``, defaultText, allowedValuesText(setting), effect];
 }
 
-function allowedValuesText({ name, least, most, words, isNumber }: KnownSetting): string {
-  if (words !== undefined) return words.map((word) => `\`${word}\``).join(', ');
+function allowedValuesText({ name, min, max, enumValues, isNumber }: KnownSetting): string {
+  if (enumValues !== undefined) return enumValues.map((word) => `\`${word}\``).join(', ');
   if (!isNumber) return /(?:Listen|Advertise)$/.test(name) ? 'HOST:PORT' : 'text';
-  const from = formatAmount(name, least ?? 0);
-  return most === undefined || most === Number.MAX_SAFE_INTEGER
+  const from = formatAmount(name, min ?? 0);
+  return max === undefined || max === Number.MAX_SAFE_INTEGER
     ? `from ${from}`
-    : `${from} to ${formatAmount(name, most)}`;
+    : `${from} to ${formatAmount(name, max)}`;
 }

@@ -44,12 +44,12 @@ export function addBench(program: Command): void {
           await deletePrefix(store, PREFIX);
         }
         if (globals.json) for (const row of rows) printJson(row);
-        else print(table([['case', 'per second', 'p50 us', 'p95 us', 'p99 us'], ...rows.map(cells)]));
+        else print(table([['case', 'per second', 'p50 us', 'p95 us', 'p99 us'], ...rows.map(formatRow)]));
       });
     });
 }
 
-function cells(row: Row): string[] {
+function formatRow(row: Row): string[] {
   return [
     row.case,
     ...[row.opsPerSecond, row.p50Us, row.p95Us, row.p99Us].map((value) => String(Math.round(value))),
@@ -69,7 +69,7 @@ async function measure(
     noTTYOutput: false,
   });
   bar.start(operations, 0);
-  const tookMs = new Float64Array(operations);
+  const latenciesMs = new Float64Array(operations);
   let next = 0;
   const startedMs = performance.now();
   const worker = async (): Promise<void> => {
@@ -77,7 +77,7 @@ async function measure(
       const i = next++;
       const sentMs = performance.now();
       await run(i);
-      tookMs[i] = performance.now() - sentMs;
+      latenciesMs[i] = performance.now() - sentMs;
       if (i % 256 === 0) bar.update(i);
     }
   };
@@ -88,8 +88,14 @@ async function measure(
     bar.stop();
   }
   const seconds = (performance.now() - startedMs) / 1000;
-  tookMs.sort();
-  const at = (share: number): number =>
-    tookMs[Math.min(operations - 1, Math.floor(operations * share))]! * 1000;
-  return { case: name, opsPerSecond: operations / seconds, p50Us: at(0.5), p95Us: at(0.95), p99Us: at(0.99) };
+  latenciesMs.sort();
+  const percentileUs = (fraction: number): number =>
+    latenciesMs[Math.min(operations - 1, Math.floor(operations * fraction))]! * 1000;
+  return {
+    case: name,
+    opsPerSecond: operations / seconds,
+    p50Us: percentileUs(0.5),
+    p95Us: percentileUs(0.95),
+    p99Us: percentileUs(0.99),
+  };
 }

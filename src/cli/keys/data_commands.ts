@@ -17,8 +17,8 @@ import {
 import { standardInput } from '../terminal/standard_input.ts';
 import { reportTtl } from '../terminal/times.ts';
 import { deletePrefix } from './delete_prefix.ts';
-import { entryJson, eventJson, eventLine, printEntries } from './entry_lines.ts';
-import { leaseOf } from './lease_commands.ts';
+import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
+import { parseLeaseId } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
 
 interface DeleteFlags {
@@ -44,9 +44,9 @@ export function addDataCommands(program: Command): void {
     .action((key: string, value: string, flags: { ttl?: string; lease?: string }) =>
       withStore(globals(), async (store) => {
         const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
-        const lease = flags.lease === undefined ? undefined : leaseOf(flags.lease);
-        const given = value === '-' ? await standardInput() : value;
-        const { revision } = await store.put(parseKeyArgument(key), given, { ttlMs, lease });
+        const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
+        const data = value === '-' ? await standardInput() : value;
+        const { revision } = await store.put(parseKeyArgument(key), data, { ttlMs, lease });
         if (globals().json) printJson({ key, revision });
         else print(`OK revision ${revision}`);
         if (flags.ttl !== undefined && ttlMs !== undefined) reportTtl('expires in', ttlMs, flags.ttl);
@@ -91,7 +91,7 @@ export function addDataCommands(program: Command): void {
     .action((key: string | undefined, flags: DeleteFlags) =>
       withStore(globals(), (store) =>
         flags.prefix === true || flags.all === true
-          ? deleteMany(store, prefixOf(key, flags), globals())
+          ? deleteMany(store, prefixToDelete(key, flags), globals())
           : deleteOne(store, key, globals()),
       ),
     );
@@ -112,10 +112,10 @@ export function addDataCommands(program: Command): void {
         process.once('SIGINT', () => stop.abort());
         const fromRevision = flags.from === undefined ? undefined : positiveInteger('--from', flags.from);
         const target = key === undefined ? undefined : parseKeyArgument(key);
-        const watched: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
-        note(whatIsWatched(key, flags.prefix === true));
+        const watchOptions: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
+        note(describeWatch(key, flags.prefix === true));
         try {
-          for await (const event of store.watch({ ...watched, fromRevision, signal: stop.signal })) {
+          for await (const event of store.watch({ ...watchOptions, fromRevision, signal: stop.signal })) {
             if (globals().json) printJson(eventJson(event));
             else print(eventLine(event));
           }
@@ -126,11 +126,11 @@ export function addDataCommands(program: Command): void {
     });
 }
 
-function whatIsWatched(key: string | undefined, prefix: boolean): string {
+function describeWatch(key: string | undefined, prefix: boolean): string {
   if (key === undefined) return 'watching every key';
   if (prefix) return `watching all keys that begin with ${JSON.stringify(key)}`;
-  const others = /[/:._-]$/.test(key) ? '; for all that begin so: --prefix' : '';
-  return `watching the key ${JSON.stringify(key)}${others}`;
+  const hint = /[/:._-]$/.test(key) ? '; for all that begin so: --prefix' : '';
+  return `watching the key ${JSON.stringify(key)}${hint}`;
 }
 
 async function deleteOne(store: Store, key: string | undefined, { json }: GlobalOptions): Promise<void> {
@@ -146,7 +146,7 @@ async function deleteOne(store: Store, key: string | undefined, { json }: Global
  * the store.
  * @throws KvError INVALID_ARGUMENT
  */
-function prefixOf(key = '', { all, prefix }: DeleteFlags): string {
+function prefixToDelete(key = '', { all, prefix }: DeleteFlags): string {
   if (all === true && (key !== '' || prefix === true))
     throw new KvError('INVALID_ARGUMENT', '--all stands alone: it deletes every key there is');
   if (key !== '' || all === true) return key;

@@ -5,26 +5,26 @@
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 
-const FIRST_STEP = 10_000;
+const INITIAL_BATCH_KEYS = 10_000;
 
 type Prefix = string | Uint8Array;
-interface Deleted {
+interface DeletePrefixResult {
   readonly deleted: number;
   /** The revision of the last batch. */
   readonly revision: number;
 }
 
-export async function deletePrefix(store: Store, prefix: Prefix): Promise<Deleted> {
+export async function deletePrefix(store: Store, prefix: Prefix): Promise<DeletePrefixResult> {
   try {
     return await store.deleteRange({ prefix });
   } catch (error) {
-    if (!isTooMuch(error)) throw error;
-    return deleteInSteps(store, prefix);
+    if (!isRequestTooLarge(error)) throw error;
+    return deleteInBatches(store, prefix);
   }
 }
 
-async function deleteInSteps(store: Store, prefix: Prefix): Promise<Deleted> {
-  let [deleted, revision, step] = [0, 0, FIRST_STEP];
+async function deleteInBatches(store: Store, prefix: Prefix): Promise<DeletePrefixResult> {
+  let [deleted, revision, step] = [0, 0, INITIAL_BATCH_KEYS];
   for (;;) {
     const keys: Uint8Array[] = [];
     for await (const { key } of store.scan({ prefix, keysOnly: true, limit: step })) keys.push(key);
@@ -35,10 +35,11 @@ async function deleteInSteps(store: Store, prefix: Prefix): Promise<Deleted> {
       deleted += part.deleted;
       revision = part.revision;
     } catch (error) {
-      if (!isTooMuch(error) || step === 1) throw error;
+      if (!isRequestTooLarge(error) || step === 1) throw error;
       step = Math.ceil(step / 2);
     }
   }
 }
 
-const isTooMuch = (error: unknown): boolean => error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';
+const isRequestTooLarge = (error: unknown): boolean =>
+  error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';

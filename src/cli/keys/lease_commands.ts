@@ -29,7 +29,7 @@ export function addLeaseCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  kvorum lease grant 30s')
     .action((ttl: string, flags: { id?: string }) =>
       withStore(globals(), async (store) => {
-        const id = flags.id === undefined ? undefined : leaseOf(flags.id);
+        const id = flags.id === undefined ? undefined : parseLeaseId(flags.id);
         const granted = await store.leases.grant({ ttlMs: parseDurationMs('TTL', ttl), id });
         if (globals().json) printJson({ lease: leaseText(granted.id), ttlMs: granted.ttlMs });
         else print(`${leaseText(granted.id)}`);
@@ -44,9 +44,9 @@ export function addLeaseCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  kvorum lease revoke 32695410dcc0ca06')
     .action((id: string) =>
       withStore(globals(), async (store) => {
-        await store.leases.revoke(leaseOf(id));
-        if (globals().json) printJson({ lease: leaseText(leaseOf(id)), revoked: true });
-        else print(`lease ${leaseText(leaseOf(id))} revoked`);
+        await store.leases.revoke(parseLeaseId(id));
+        if (globals().json) printJson({ lease: leaseText(parseLeaseId(id)), revoked: true });
+        else print(`lease ${leaseText(parseLeaseId(id))} revoked`);
       }),
     );
 
@@ -58,16 +58,16 @@ export function addLeaseCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  kvorum lease keep-alive 32695410dcc0ca06')
     .action((id: string, flags: { once?: boolean }) =>
       withStore(globals(), async (store) => {
-        const kept = await store.leases.keepAlive(leaseOf(id));
+        const keepAlive = await store.leases.keepAlive(parseLeaseId(id));
         try {
-          const say = (): void => {
-            if (globals().json) printJson({ lease: leaseText(kept.id), ttlMs: kept.ttlMs });
-            else print(`lease ${leaseText(kept.id)} is kept alive, ${kept.ttlMs} ms at a time`);
+          const printStatus = (): void => {
+            if (globals().json) printJson({ lease: leaseText(keepAlive.id), ttlMs: keepAlive.ttlMs });
+            else print(`lease ${leaseText(keepAlive.id)} is kept alive, ${keepAlive.ttlMs} ms at a time`);
           };
-          if (flags.once === true) say();
-          else await untilSignalOr(kept.signal, say);
+          if (flags.once === true) printStatus();
+          else await waitForSignal(keepAlive.signal, printStatus);
         } finally {
-          kept.close();
+          keepAlive.close();
         }
       }),
     );
@@ -80,11 +80,11 @@ export function addLeaseCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  kvorum lease ttl 32695410dcc0ca06 --keys')
     .action((id: string, flags: { keys?: boolean }) =>
       withStore(globals(), async (store) => {
-        const found = await store.leases.timeToLive(leaseOf(id), { keys: flags.keys });
+        const found = await store.leases.timeToLive(parseLeaseId(id), { keys: flags.keys });
         if (found === undefined) {
           process.exitCode = EXIT_ABSENT;
           if (globals().json) printJson(null);
-          else note(`no lease ${leaseText(leaseOf(id))}`);
+          else note(`no lease ${leaseText(parseLeaseId(id))}`);
           return;
         }
         const { ttlMs, remainingMs } = found;
@@ -116,7 +116,7 @@ export function addLeaseCommands(program: Command): void {
  * Parses a hexadecimal lease ID.
  * @throws KvError INVALID_ARGUMENT
  */
-export function leaseOf(text: string): bigint {
+export function parseLeaseId(text: string): bigint {
   const lease = leaseFromText(text);
   if (lease !== undefined) return lease;
   throw new KvError(
@@ -129,15 +129,15 @@ export function leaseOf(text: string): bigint {
  * Waits for a termination signal. Calls the callback once the signal handlers are installed.
  * @throws The abort reason of `lost`, if it aborts first.
  */
-export async function untilSignalOr(lost: AbortSignal, say: () => void): Promise<void> {
+export async function waitForSignal(lost: AbortSignal, printStatus: () => void): Promise<void> {
   const stopped = new AbortController();
-  const off = onSignals(() => stopped.abort());
+  const removeHandlers = onSignals(() => stopped.abort());
   try {
-    say();
+    printStatus();
     const any = AbortSignal.any([lost, stopped.signal]);
     if (!any.aborted) await new Promise((resolve) => any.addEventListener('abort', resolve));
   } finally {
-    off();
+    removeHandlers();
   }
   if (lost.aborted && !stopped.signal.aborted) throw lost.reason;
 }

@@ -17,12 +17,12 @@ import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { displayBytes, note, print, printJson } from '../terminal/output.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
-import { untilSignalOr } from './lease_commands.ts';
+import { waitForSignal } from './lease_commands.ts';
 
 /** Grace period between SIGTERM and SIGKILL after the lock is lost. */
-const KILL_AFTER_MS = 10_000;
+const KILL_GRACE_MS = 10_000;
 
-interface ContendFlags {
+interface AcquireFlags {
   ttl?: string;
   wait?: string;
 }
@@ -49,15 +49,17 @@ Examples:
   kvorum lock jobs/nightly -- ./nightly.sh
   kvorum lock jobs/nightly --wait 5000 -- sh -c 'echo "fence $KVORUM_LOCK_FENCE"'`,
     )
-    .action((name: string, command: string[], flags: ContendFlags) =>
+    .action((name: string, command: string[], flags: AcquireFlags) =>
       withStore(globals(), async (store) => {
-        const lock = await whileUnsignalled((signal) => store.lock(name, { ...contendOf(flags), signal }));
+        const lock = await runInterruptible((signal) =>
+          store.lock(name, { ...parseAcquireFlags(flags), signal }),
+        );
         if (lock === undefined) return;
         try {
-          if (command.length === 0) await hold(lock, globals().json === true);
-          else process.exitCode = await runUnder(lock, command);
+          if (command.length === 0) await holdLock(lock, globals().json === true);
+          else process.exitCode = await runWithLock(lock, command);
         } finally {
-          await givenUp(() => lock.release());
+          await releaseOrWarn(() => lock.release());
         }
       }),
     );
@@ -77,7 +79,7 @@ Examples:
       'after',
       '\nExamples:\n  kvorum elect scheduler 10.0.0.7:9000\n  kvorum elect scheduler --listen',
     )
-    .action((name: string, value: string | undefined, flags: ContendFlags & { listen?: boolean }) => {
+    .action((name: string, value: string | undefined, flags: AcquireFlags & { listen?: boolean }) => {
       if (flags.listen === true && value !== undefined)
         throw new KvError('INVALID_ARGUMENT', '--listen takes no VALUE: it only shows who leads');
       if (flags.listen !== true && value === undefined)
@@ -85,12 +87,12 @@ Examples:
       return withStore(globals(), (store) =>
         value === undefined
           ? listen(store, name, globals().json === true)
-          : lead(store, name, value, flags, globals().json === true),
+          : campaignAndHold(store, name, value, flags, globals().json === true),
       );
     });
 }
 
-function contendOf({ ttl, wait }: ContendFlags): ContendOptions {
+function parseAcquireFlags({ ttl, wait }: AcquireFlags): ContendOptions {
   return {
     ttlMs: ttl === undefined ? undefined : parseDurationMs('--ttl', ttl),
     timeoutMs: wait === undefined ? undefined : parseDurationMs('--wait', wait),
@@ -101,7 +103,7 @@ function contendOf({ ttl, wait }: ContendFlags): ContendOptions {
  * Calls `release` and only warns on a `KvError`, because the command's result is still valid. Other clients
  * then wait for the lease to expire.
  */
-async function givenUp(release: () => Promise<void>): Promise<void> {
+async function releaseOrWarn(release: () => Promise<void>): Promise<void> {
   try {
     await release();
   } catch (error) {
@@ -114,9 +116,9 @@ async function givenUp(release: () => Promise<void>): Promise<void> {
  * Calls `run` and aborts it on a termination signal. In that case, sets the exit status for the signal and
  * returns undefined.
  */
-async function whileUnsignalled<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
+async function runInterruptible<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
   const stop = new AbortController();
-  const off = onSignals((signal) => {
+  const removeHandlers = onSignals((signal) => {
     process.exitCode = signalExitStatus(signal);
     stop.abort();
   });
@@ -126,7 +128,7 @@ async function whileUnsignalled<T>(run: (signal: AbortSignal) => Promise<T>): Pr
     if (stop.signal.aborted) return undefined;
     throw error;
   } finally {
-    off();
+    removeHandlers();
   }
 }
 
@@ -134,9 +136,9 @@ async function whileUnsignalled<T>(run: (signal: AbortSignal) => Promise<T>): Pr
  * Holds the lock until a termination signal arrives.
  * @throws KvError if the lock is lost.
  */
-async function hold(lock: Lock, json: boolean): Promise<void> {
+async function holdLock(lock: Lock, json: boolean): Promise<void> {
   const key = displayBytes(lock.key);
-  await untilSignalOr(lock.signal, () => {
+  await waitForSignal(lock.signal, () => {
     if (json) printJson({ key, fence: lock.fence, lease: leaseText(lock.lease) });
     else print(key);
   });
@@ -146,7 +148,7 @@ async function hold(lock: Lock, json: boolean): Promise<void> {
  * Runs a command while holding the lock and returns its exit status.
  * @throws KvError if the lock is lost or the command cannot start.
  */
-async function runUnder(lock: Lock, [command = '', ...args]: readonly string[]): Promise<number> {
+async function runWithLock(lock: Lock, [command = '', ...args]: readonly string[]): Promise<number> {
   const child = spawn(command, args, {
     stdio: 'inherit',
     env: {
@@ -157,30 +159,30 @@ async function runUnder(lock: Lock, [command = '', ...args]: readonly string[]):
     },
   });
   // A terminal sends SIGINT to the whole process group, so the child has already received it.
-  const passOn = (signal: TerminationSignal): void => {
+  const forwardSignal = (signal: TerminationSignal): void => {
     if (signal !== 'SIGINT' || process.stdin.isTTY !== true) child.kill(signal);
   };
-  const off = onSignals(passOn);
-  let kill: NodeJS.Timeout | undefined;
-  const end = (): void => {
+  const removeHandlers = onSignals(forwardSignal);
+  let killTimer: NodeJS.Timeout | undefined;
+  const terminateChild = (): void => {
     note('kvorum: the lock is lost, the command is being ended');
     child.kill('SIGTERM');
-    kill = setTimeout(() => child.kill('SIGKILL'), KILL_AFTER_MS);
+    killTimer = setTimeout(() => child.kill('SIGKILL'), KILL_GRACE_MS);
   };
-  lock.signal.addEventListener('abort', end, { once: true });
-  if (lock.signal.aborted) end();
+  lock.signal.addEventListener('abort', terminateChild, { once: true });
+  if (lock.signal.aborted) terminateChild();
   try {
-    const status = await ended(child, command);
+    const status = await waitForExit(child, command);
     if (lock.signal.aborted) throw lock.signal.reason;
     return status;
   } finally {
-    lock.signal.removeEventListener('abort', end);
-    clearTimeout(kill);
-    off();
+    lock.signal.removeEventListener('abort', terminateChild);
+    clearTimeout(killTimer);
+    removeHandlers();
   }
 }
 
-function ended(child: ChildProcess, command: string): Promise<number> {
+function waitForExit(child: ChildProcess, command: string): Promise<number> {
   return new Promise((resolve, reject) => {
     child.once('error', (cause) =>
       reject(new KvError('NOT_FOUND', `cannot run ${JSON.stringify(command)}: ${cause.message}`, { cause })),
@@ -189,31 +191,31 @@ function ended(child: ChildProcess, command: string): Promise<number> {
   });
 }
 
-async function lead(
+async function campaignAndHold(
   store: Store,
   name: string,
   value: string,
-  flags: ContendFlags,
+  flags: AcquireFlags,
   json: boolean,
 ): Promise<void> {
-  const office = await whileUnsignalled((signal) =>
-    store.election(name).campaign(value, { ...contendOf(flags), signal }),
+  const leadership = await runInterruptible((signal) =>
+    store.election(name).campaign(value, { ...parseAcquireFlags(flags), signal }),
   );
-  if (office === undefined) return;
+  if (leadership === undefined) return;
   try {
-    const key = displayBytes(office.key);
-    await untilSignalOr(office.signal, () => {
-      if (json) printJson({ key, value, fence: office.fence, lease: leaseText(office.lease) });
+    const key = displayBytes(leadership.key);
+    await waitForSignal(leadership.signal, () => {
+      if (json) printJson({ key, value, fence: leadership.fence, lease: leaseText(leadership.lease) });
       else print(`${key}\n${value}`);
     });
   } finally {
-    await givenUp(() => office.resign());
+    await releaseOrWarn(() => leadership.resign());
   }
 }
 
 async function listen(store: Store, name: string, json: boolean): Promise<void> {
   const stop = new AbortController();
-  const off = onSignals(() => stop.abort());
+  const removeHandlers = onSignals(() => stop.abort());
   try {
     for await (const leader of store.election(name).observe({ signal: stop.signal })) {
       const [key, value] = [displayBytes(leader.key), displayBytes(leader.value)];
@@ -223,6 +225,6 @@ async function listen(store: Store, name: string, json: boolean): Promise<void> 
       } else print(`${key}\n${value}`);
     }
   } finally {
-    off();
+    removeHandlers();
   }
 }

@@ -9,15 +9,15 @@ import type { Key, KeyEntry, RangeOptions, RangeView, Store } from '../../client
 import { KvError } from '../../errors.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { note, parseKeyArgument, print, printJson } from '../terminal/output.ts';
-import { printEntries } from './entry_lines.ts';
+import { printEntries } from './entry_format.ts';
 import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
 
-interface SpanFlags extends ReadFlags {
+interface RangeFlags extends ReadFlags {
   start?: string;
   end?: string;
 }
 
-interface ScanFlags extends SpanFlags {
+interface ScanFlags extends RangeFlags {
   sortBy?: string;
   reverse?: boolean;
   limit?: string;
@@ -40,9 +40,9 @@ const SORT_TARGETS: Readonly<Record<string, NonNullable<RangeView['sortTarget']>
 export function addRangeCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
   const showEntries = (store: Store, span: RangeOptions, flags: ScanFlags): Promise<void> =>
-    printEntries(entriesOf(store, span, flags), globals());
+    printEntries(readEntries(store, span, flags), globals());
 
-  withSpan(program.command('scan'))
+  withRangeFlags(program.command('scan'))
     .description('print keys and values in order')
     .option('--sort-by <what>', Object.keys(SORT_TARGETS).join(', '), 'key')
     .option('--reverse', 'the last first')
@@ -58,33 +58,33 @@ export function addRangeCommands(program: Command): void {
         '  kvorum scan user/ --sort-by mod-revision --reverse --limit 5   what was changed last',
     )
     .action((prefix: string | undefined, flags: ScanFlags) =>
-      withStore(globals(), (store) => showEntries(store, spanOf(prefix, flags), flags)),
+      withStore(globals(), (store) => showEntries(store, parseRangeFlags(prefix, flags), flags)),
     );
 
-  withSpan(program.command('ls'))
+  withRangeFlags(program.command('ls'))
     .description('print keys in order, without their values')
     .option('--reverse', 'the last first')
     .option('--limit <n>', 'at most so many')
     .addHelpText('after', '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10')
     .action((prefix: string | undefined, flags: ScanFlags) =>
       withStore(globals(), (store) =>
-        showEntries(store, spanOf(prefix, flags), { ...flags, keysOnly: true }),
+        showEntries(store, parseRangeFlags(prefix, flags), { ...flags, keysOnly: true }),
       ),
     );
 
-  withSpan(program.command('count'))
+  withRangeFlags(program.command('count'))
     .description('print how many keys there are')
     .addHelpText('after', '\nExamples:\n  kvorum count\n  kvorum count user/')
-    .action((prefix: string | undefined, flags: SpanFlags) =>
+    .action((prefix: string | undefined, flags: RangeFlags) =>
       withStore(globals(), async (store) => {
-        const count = await store.count(spanOf(prefix, flags));
+        const count = await store.count(parseRangeFlags(prefix, flags));
         if (globals().json) printJson({ count });
         else print(String(count));
       }),
     );
 }
 
-function withSpan(command: Command): Command {
+function withRangeFlags(command: Command): Command {
   return withReadFlags(
     command
       .argument('[prefix]', 'only keys that begin so')
@@ -94,25 +94,25 @@ function withSpan(command: Command): Command {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function spanOf(prefix: string | undefined, flags: SpanFlags): RangeOptions {
-  const key = (typed: string | undefined): Key | undefined =>
-    typed === undefined ? undefined : parseKeyArgument(typed);
+function parseRangeFlags(prefix: string | undefined, flags: RangeFlags): RangeOptions {
+  const key = (argument: string | undefined): Key | undefined =>
+    argument === undefined ? undefined : parseKeyArgument(argument);
   return { ...readOptions(flags), prefix: key(prefix), start: key(flags.start), end: key(flags.end) };
 }
 
-async function* entriesOf(
+async function* readEntries(
   store: Store,
   span: RangeOptions,
   flags: ScanFlags,
 ): AsyncGenerator<KeyEntry<Uint8Array | undefined>, void, undefined> {
   const { reverse = false, keysOnly = false } = flags;
-  const limit = numberOf('--limit', flags.limit);
+  const limit = parseOptionalInteger('--limit', flags.limit);
   const view: RangeView = {
-    sortTarget: sortTargetOf(flags.sortBy),
-    minModRevision: numberOf('--min-mod-revision', flags.minModRevision),
-    maxModRevision: numberOf('--max-mod-revision', flags.maxModRevision),
-    minCreateRevision: numberOf('--min-create-revision', flags.minCreateRevision),
-    maxCreateRevision: numberOf('--max-create-revision', flags.maxCreateRevision),
+    sortTarget: parseSortTarget(flags.sortBy),
+    minModRevision: parseOptionalInteger('--min-mod-revision', flags.minModRevision),
+    maxModRevision: parseOptionalInteger('--max-mod-revision', flags.maxModRevision),
+    minCreateRevision: parseOptionalInteger('--min-create-revision', flags.minCreateRevision),
+    maxCreateRevision: parseOptionalInteger('--max-create-revision', flags.maxCreateRevision),
   };
   const { sortTarget, ...filters } = view;
   if (sortTarget === 'key' && Object.values(filters).every((filter) => filter === undefined)) {
@@ -126,12 +126,12 @@ async function* entriesOf(
   if (more && entries.length !== limit) note('there are more: an answer holds no more than these');
 }
 
-function numberOf(name: string, text: string | undefined): number | undefined {
+function parseOptionalInteger(name: string, text: string | undefined): number | undefined {
   return text === undefined ? undefined : positiveInteger(name, text);
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function sortTargetOf(text = 'key'): NonNullable<RangeView['sortTarget']> {
+function parseSortTarget(text = 'key'): NonNullable<RangeView['sortTarget']> {
   const target = Object.hasOwn(SORT_TARGETS, text) ? SORT_TARGETS[text] : undefined;
   if (target !== undefined) return target;
   throw new KvError(

@@ -32,7 +32,7 @@ export function readOptions(flags: ReadFlags): ReadCallOptions {
     );
   }
   const revision = flags.revision === undefined ? undefined : positiveInteger('--revision', flags.revision);
-  const atTimeMs = flags.atTime === undefined ? undefined : timeOf(flags.atTime);
+  const atTimeMs = flags.atTime === undefined ? undefined : parseTimeMs(flags.atTime);
   return { level, revision, atTimeMs };
 }
 
@@ -40,7 +40,7 @@ export function readOptions(flags: ReadFlags): ReadCallOptions {
  * Parses Unix milliseconds or a date and time. A time without a zone is local time.
  * @throws KvError INVALID_ARGUMENT
  */
-function timeOf(text: string): number {
+function parseTimeMs(text: string): number {
   const timeMs = /^\d+$/.test(text) ? Number(text) : Date.parse(text);
   if (Number.isSafeInteger(timeMs) && timeMs >= 0) return timeMs;
   throw new KvError(

@@ -1,11 +1,11 @@
-/** `kvorum txn`: runs a transaction given as command-line arguments. See txn_words.ts for the syntax. */
+/** `kvorum txn`: runs a transaction given as command-line arguments. See txn_parser.ts for the syntax. */
 import type { Command } from 'commander';
 import type { KeyEntry, TxnOperationResult } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, print, printJson } from '../terminal/output.ts';
-import { entryJson, entryLine } from './entry_lines.ts';
-import { parseCondition, parseOperation } from './txn_words.ts';
+import { entryJson, entryLine } from './entry_format.ts';
+import { parseCondition, parseOperation } from './txn_parser.ts';
 
 interface TxnFlags {
   if: string[];
@@ -84,14 +84,14 @@ export function resultLines(result: TxnOperationResult): string[] {
 }
 
 function resultJson(result: TxnOperationResult): Record<string, unknown> {
-  const shown = (entry: KeyEntry | undefined) => entry && entryJson(entry);
+  const optionalJson = (entry: KeyEntry | undefined) => entry && entryJson(entry);
   switch (result.type) {
     case 'put':
-      return { ...result, previous: shown(result.previous) };
+      return { ...result, previous: optionalJson(result.previous) };
     case 'delete':
       return { ...result, previous: result.previous?.map(entryJson) };
     case 'get':
-      return { ...result, entry: shown(result.entry) };
+      return { ...result, entry: optionalJson(result.entry) };
     case 'range':
       return { ...result, entries: result.entries.map(entryJson) };
     case 'txn':

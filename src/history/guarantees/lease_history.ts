@@ -43,7 +43,7 @@ interface Lease {
   /** Acknowledged puts of keys with this lease. */
   readonly puts: OperationRecord[];
   /** Successful queries for the remaining TTL. */
-  readonly looks: OperationRecord[];
+  readonly ttlQueries: OperationRecord[];
   /** Operations that reported that the lease does not exist. */
   readonly missed: OperationRecord[];
   /** The invocation times of linearizable reads that returned one of the lease's keys. */
@@ -93,7 +93,7 @@ export class LeaseHistory {
     const found = new Violations('lease');
     for (const lease of this.#leases.values()) {
       this.#checkEnd(lease, found);
-      if (clocksCorrect) for (const query of lease.looks) checkRemainingTtl(lease, query, found);
+      if (clocksCorrect) for (const query of lease.ttlQueries) checkRemainingTtl(lease, query, found);
     }
     return found.list;
   }
@@ -120,7 +120,7 @@ export class LeaseHistory {
       revokes: [],
       attached: [],
       puts: [],
-      looks: [],
+      ttlQueries: [],
       missed: [],
       seenMs: [],
     });
@@ -136,7 +136,7 @@ export class LeaseHistory {
       const gone =
         (result?.type === 'lease' && result.ttlMs === 0) ||
         (result?.type === 'look' && result.remainingMs < 0);
-      if (kind === 'leaseLook' && outcome === 'ok' && !gone) lease.looks.push(operation);
+      if (kind === 'leaseLook' && outcome === 'ok' && !gone) lease.ttlQueries.push(operation);
       if (kind === 'leaseLook' && !gone) return;
       if (gone || errorCode === 'LEASE_NOT_FOUND') lease.missed.push(operation);
       else if (kind === 'leaseRevoke') lease.revokes.push(operation);

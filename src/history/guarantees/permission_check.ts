@@ -58,7 +58,7 @@ export function checkPermissions(
   record: PermissionRecord,
 ): PermissionFindings {
   const found = new Violations('rights');
-  const rights = new PermissionTimeline(record.changes);
+  const permissions = new PermissionTimeline(record.changes);
   const known = new RevisionTimeBounds(operations, watchers);
   let allowed = 0;
   let refused = 0;
@@ -72,7 +72,7 @@ export function checkPermissions(
       allowed++;
       const fromMs = Math.max(invokedMs, known.notBefore(operation.revision));
       const toMs = wrote(operation) ? Math.min(settledMs, known.notAfter(operation.revision)) : settledMs;
-      const need = needs.find((one) => !rights.mayHave(user, one, fromMs, toMs));
+      const need = needs.find((one) => !permissions.mayHave(user, one, fromMs, toMs));
       if (need !== undefined)
         found.add(
           `${operation.kind} ${id} was carried out, and ${user} had no right to ${need.to} ${need.area}`,
@@ -80,11 +80,11 @@ export function checkPermissions(
         );
     } else if (errorCode === 'PERMISSION_DENIED') {
       refused++;
-      if (!needs.some((one) => rights.mayLack(user, one, invokedMs, settledMs)))
+      if (!needs.some((one) => permissions.mayLack(user, one, invokedMs, settledMs)))
         found.add(`${operation.kind} ${id} was refused, and ${user} had every right to it`, details);
     }
   }
-  const context = { history, record, rights, known, found };
+  const context = { history, record, permissions, known, found };
   checkUnknownOutcomes(operations, context);
   for (const watcher of watchers) checkWatcher(watcher, context);
   return { violations: found.list, allowed, refused };
@@ -93,7 +93,7 @@ export function checkPermissions(
 interface CheckContext {
   readonly history: EventHistory;
   readonly record: PermissionRecord;
-  readonly rights: PermissionTimeline;
+  readonly permissions: PermissionTimeline;
   readonly known: RevisionTimeBounds;
   readonly found: Violations;
 }
@@ -104,7 +104,7 @@ interface CheckContext {
  */
 function checkUnknownOutcomes(
   operations: readonly OperationRecord[],
-  { history, record, rights, known, found }: CheckContext,
+  { history, record, permissions, known, found }: CheckContext,
 ): void {
   for (const operation of operations) {
     const { id, client, outcome, invokedMs } = operation;
@@ -120,7 +120,7 @@ function checkUnknownOutcomes(
     if (seen === undefined) continue;
     const fromMs = Math.max(invokedMs, known.notBefore(seen.revision));
     const toMs = known.notAfter(seen.revision);
-    const need = requiredAccessOf(operation).find((one) => !rights.mayHave(user, one, fromMs, toMs));
+    const need = requiredAccessOf(operation).find((one) => !permissions.mayHave(user, one, fromMs, toMs));
     if (need !== undefined)
       found.add(`${operation.kind} ${id} took effect, and ${user} had no right to ${need.to} ${need.area}`, {
         operation: id,
@@ -130,7 +130,7 @@ function checkUnknownOutcomes(
   }
 }
 
-function checkWatcher(watcher: WatcherRecord, { record, rights, known, found }: CheckContext): void {
+function checkWatcher(watcher: WatcherRecord, { record, permissions, known, found }: CheckContext): void {
   const { name, openedMs, ended, start } = watcher;
   const user = record.userOf.get(name.slice(0, name.indexOf('/')));
   if (user === undefined) return;
@@ -138,7 +138,7 @@ function checkWatcher(watcher: WatcherRecord, { record, rights, known, found }: 
   for (const { atMs, events } of watcher.batches) {
     for (const { revision, key } of events) {
       const fromMs = Math.max(openedMs, known.notBefore(revision));
-      if (rights.mayHave(user, need, fromMs, atMs)) continue;
+      if (permissions.mayHave(user, need, fromMs, atMs)) continue;
       found.add(
         `watcher ${name} was told of ${key} at revision ${revision}, and ${user} had no right to it`,
         { watcher: name, revision, fromMs, atMs },
@@ -148,7 +148,7 @@ function checkWatcher(watcher: WatcherRecord, { record, rights, known, found }: 
   if (
     ended?.how === 'error' &&
     ended.code === 'PERMISSION_DENIED' &&
-    !rights.mayLack(user, need, openedMs, ended.atMs)
+    !permissions.mayLack(user, need, openedMs, ended.atMs)
   )
     found.add(`watcher ${name} was refused, and ${user} had every right to it`, {
       watcher: name,

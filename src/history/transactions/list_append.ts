@@ -24,7 +24,7 @@ import { addRealtime, addRevisions } from './txn_order.ts';
 interface Append {
   readonly txn: Txn;
   /** Index among the transaction's appends to this key. `of` is their total. */
-  readonly place: number;
+  readonly indexInTxn: number;
   of: number;
 }
 
@@ -90,7 +90,7 @@ function collectAppends(txn: Txn, keys: Map<string, KeyHistory>): boolean {
     const element = canonical(value ?? null);
     if (appends.has(element)) return false;
     const before = own.get(key) ?? [];
-    const append = { txn, place: before.length, of: 0 };
+    const append = { txn, indexInTxn: before.length, of: 0 };
     own.set(key, [...before, append]);
     appends.set(element, append);
   }
@@ -185,7 +185,7 @@ function findReadAnomaly(
     if (append.txn === txn) return found('internal', `read ${element} in ${key} before it appended it`);
   }
   const last = appends.get(elements[elements.length - 1] ?? '');
-  if (last !== undefined && elements.length > 0 && last.place + 1 < last.of)
+  if (last !== undefined && elements.length > 0 && last.indexInTxn + 1 < last.of)
     return found(
       'G1b',
       `read ${key} up to ${elements[elements.length - 1]}, in the middle of what ${describePosition(last.txn.operation)} appended`,

@@ -33,7 +33,7 @@ export function compareHolds(
     end,
     revision,
     reverse: false,
-    most: budget.keys + 1,
+    maxKeys: budget.keys + 1,
     withValues: () => compare.target === 'value',
   };
   const seen = walkRange(engine, walk, (record) => {

@@ -37,7 +37,7 @@ export function scanRange(
   const withValues = (): boolean => valuesNeeded && !collector.countsOnly;
   return walkRange(
     engine,
-    { start: key, end, revision: at, reverse, most: scanLimit, withValues },
+    { start: key, end, revision: at, reverse, maxKeys: scanLimit, withValues },
     (record) => {
       collector?.add(record);
       return collector?.overflows !== true;

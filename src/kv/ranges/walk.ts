@@ -12,7 +12,7 @@ export interface WalkOptions extends KeyRange {
   readonly revision: number;
   readonly reverse: boolean;
   /** Maximum number of keys to visit. */
-  readonly most: number;
+  readonly maxKeys: number;
   /** Called before each page to decide whether to load values. */
   readonly withValues: () => boolean;
 }
@@ -27,11 +27,11 @@ export function walkRange(
   walk: WalkOptions,
   visit: (record: StoredRecord) => boolean,
 ): number {
-  const { revision, reverse, most, withValues } = walk;
+  const { revision, reverse, maxKeys, withValues } = walk;
   let { start, end } = walk;
   let seen = 0;
-  while (seen < most) {
-    const limit = Math.min(most - seen, seen === 0 ? FIRST_PAGE_KEYS : PAGE_KEYS);
+  while (seen < maxKeys) {
+    const limit = Math.min(maxKeys - seen, seen === 0 ? FIRST_PAGE_KEYS : PAGE_KEYS);
     const keysOnly = !withValues();
     const page = engine.page({ start, end, revision, reverse, limit, maxBytes: PAGE_BYTES, keysOnly });
     for (const record of page.records) {

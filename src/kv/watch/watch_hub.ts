@@ -74,7 +74,7 @@ export interface WatchHubOptions {
 interface Watcher extends WatchedRange {
   readonly prevKv: boolean;
   /** The event type to filter out, 'both', or undefined for no filter. */
-  readonly leftOut: KvEvent['type'] | 'both' | undefined;
+  readonly excludedType: KvEvent['type'] | 'both' | undefined;
   readonly maxQueueBytes: number;
   readonly sink: WatcherSink;
   /** All events in the range below this revision are delivered or queued. */
@@ -103,7 +103,7 @@ export class WatchHub {
   private event: KvEvent | undefined;
   private readonly collect = (watcher: Watcher): void => {
     if (!watcher.synced || watcher.nextRevision > this.publishingRevision || this.event === undefined) return;
-    if (watcher.leftOut !== undefined && isFilteredOut(watcher.leftOut, this.event)) return;
+    if (watcher.excludedType !== undefined && isFilteredOut(watcher.excludedType, this.event)) return;
     if (watcher.matched.length === 0) this.matchedWatchers.push(watcher);
     watcher.matched.push(this.event);
   };
@@ -141,7 +141,7 @@ export class WatchHub {
       start: new Uint8Array(start),
       end: end === undefined || isSuccessor(start, end) ? undefined : new Uint8Array(end),
       prevKv,
-      leftOut: filters?.noPut
+      excludedType: filters?.noPut
         ? filters.noDelete
           ? 'both'
           : 'put'
@@ -267,10 +267,10 @@ export class WatchHub {
     const upTo = Math.min(upToRevision, revision);
     if (upTo < watcher.nextRevision) return 'lagging';
     const from = watcher.nextRevision;
-    const { leftOut } = watcher;
+    const { excludedType } = watcher;
     const fresh = events.filter((event) => {
       const { modRevision } = event.record;
-      return modRevision >= from && modRevision <= upTo && !isFilteredOut(leftOut, event);
+      return modRevision >= from && modRevision <= upTo && !isFilteredOut(excludedType, event);
     });
     watcher.nextRevision = upTo + 1;
     if (upTo === revision) {
@@ -394,8 +394,8 @@ function compactedError(revision: number, oldestWatchable: number): KvError {
   return new KvError('COMPACTED', message, { details: { compactRevision: oldestWatchable - 1 } });
 }
 
-function isFilteredOut(leftOut: Watcher['leftOut'], { type }: KvEvent): boolean {
-  return leftOut === type || leftOut === 'both';
+function isFilteredOut(excludedType: Watcher['excludedType'], { type }: KvEvent): boolean {
+  return excludedType === type || excludedType === 'both';
 }
 
 /** Whether [start, end) contains only the key `start`. */

@@ -20,7 +20,7 @@ export interface MaintenanceDutiesOptions {
   readonly nodeId: number;
   readonly stateMachine: StateMachine;
   readonly clock: Clock;
-  readonly room: ClusterSpace;
+  readonly clusterSpace: ClusterSpace;
   readonly changeAlarm: (action: AlarmCommand['action'], alarm: Alarm) => Promise<unknown>;
   /** Interval between hash comparisons. 0 disables them. */
   readonly hashIntervalMs: number;
@@ -47,12 +47,12 @@ export class MaintenanceDuties {
    * True if no majority has free space. Writes that need space are then rejected before they reach the log.
    */
   get clusterIsFull(): boolean {
-    return this.#options.room.quorumLacksSpace;
+    return this.#options.clusterSpace.quorumLacksSpace;
   }
 
   /** Starts a poll if one is due. Called several times a second on the leader. */
   run(): void {
-    this.#options.room.run();
+    this.#options.clusterSpace.run();
     this.#syncSpaceAlarm();
     this.#options.countQuotas();
     this.#options.members.run();
@@ -67,11 +67,11 @@ export class MaintenanceDuties {
   }
 
   #syncSpaceAlarm(): void {
-    const { stateMachine, room, nodeId, changeAlarm, warn } = this.#options;
+    const { stateMachine, clusterSpace, nodeId, changeAlarm, warn } = this.#options;
     if (this.#alarmChangePending) return;
     const ownAlarm: Alarm = { type: 'nospace', member: nodeId, byNode: true };
     const raised = stateMachine.alarms.list.filter(({ type, byNode }) => type === 'nospace' && byNode);
-    const full = room.quorumLacksSpace;
+    const full = clusterSpace.quorumLacksSpace;
     const stale = raised.find(({ member }) => !full || member !== nodeId);
     const missing =
       full && !stateMachine.alarms.list.some(({ type, member }) => type === 'nospace' && member === nodeId);

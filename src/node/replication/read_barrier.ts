@@ -21,7 +21,7 @@ interface Round {
   readonly reject: (error: KvError) => void;
   readonly deadlineMs: number;
   /** When the read index was last requested, or 0 if it has not been yet. */
-  askedMs: number;
+  requestedMs: number;
   /** The read index that must be applied, or 0 while it is unknown. */
   index: number;
 }
@@ -68,7 +68,7 @@ export class ReadBarrier {
     const context = ++this.#lastContext;
     if (!this.#options.readIndex(context)) return;
     this.#nextRound = undefined;
-    round.askedMs = this.#options.nowMs();
+    round.requestedMs = this.#options.nowMs();
     this.#inFlight.set(context, round);
   }
 
@@ -109,7 +109,7 @@ export class ReadBarrier {
       if (round.deadlineMs <= nowMs) {
         this.#inFlight.delete(context);
         round.reject(timeoutError());
-      } else if (nowMs - round.askedMs >= this.#options.retryMs) {
+      } else if (nowMs - round.requestedMs >= this.#options.retryMs) {
         this.#inFlight.delete(context);
         this.#retry(round);
       }
@@ -142,7 +142,7 @@ export class ReadBarrier {
     const next = this.#nextRound;
     if (next === undefined) {
       this.#nextRound = round;
-      round.askedMs = 0;
+      round.requestedMs = 0;
       return;
     }
     this.#retrying.add(round);
@@ -168,5 +168,5 @@ function newRound(deadlineMs: number): Round {
   });
   // Waiters still see the rejection. This only prevents an unhandled rejection when none is left.
   promise.catch(() => undefined);
-  return { promise, resolve, reject, deadlineMs, askedMs: 0, index: 0 };
+  return { promise, resolve, reject, deadlineMs, requestedMs: 0, index: 0 };
 }

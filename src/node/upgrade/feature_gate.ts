@@ -110,9 +110,9 @@ export class FeatureGate {
     return {
       level,
       knownLevel: SUPPORTED_LEVEL,
-      members: members.map(({ id, peerAddress, facts, problem }) => ({
+      members: members.map(({ id, peerAddress, releaseInfo, problem }) => ({
         ...{ id, peerAddress, problem },
-        ...{ release: facts?.release ?? '', level: facts?.level ?? 0 },
+        ...{ release: releaseInfo?.release ?? '', level: releaseInfo?.level ?? 0 },
       })),
       heldBack: this.#isAutomatic(members, SUPPORTED_LEVEL)
         ? []
@@ -231,7 +231,8 @@ export class FeatureGate {
   #isAutomatic(members: readonly MemberRelease[], level: number): boolean {
     if (this.#options.finish === 'manual') return false;
     return (
-      members.length === 1 || members.every(({ facts }) => facts !== undefined && facts.firstLevel >= level)
+      members.length === 1 ||
+      members.every(({ releaseInfo }) => releaseInfo !== undefined && releaseInfo.firstLevel >= level)
     );
   }
 
@@ -258,10 +259,10 @@ function checkMemberLevels(
   what = 'finishing the upgrade',
   isStrict = false,
 ): void {
-  const tooOld = members.filter(({ facts }) => facts !== undefined && facts.level < level);
+  const tooOld = members.filter(({ releaseInfo }) => releaseInfo !== undefined && releaseInfo.level < level);
   if (tooOld.length > 0) {
     const names = tooOld.map(
-      ({ id, peerAddress, facts }) => `node ${id} (${peerAddress}) runs ${facts?.release}`,
+      ({ id, peerAddress, releaseInfo }) => `node ${id} (${peerAddress}) runs ${releaseInfo?.release}`,
     );
     throw new KvError(
       'UNSUPPORTED',
@@ -270,7 +271,7 @@ function checkMemberLevels(
     );
   }
   const unreachable = members.filter(
-    ({ facts, problem }) => facts === undefined || (isStrict && problem !== ''),
+    ({ releaseInfo, problem }) => releaseInfo === undefined || (isStrict && problem !== ''),
   );
   if (unreachable.length === 0) return;
   const names = unreachable.map(({ id, peerAddress }) => `node ${id} (${peerAddress})`).join(', ');

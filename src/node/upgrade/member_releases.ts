@@ -39,7 +39,7 @@ export interface MemberRelease {
   readonly id: NodeId;
   readonly peerAddress: string;
   /** Undefined if the member has not responded since this node started. */
-  readonly facts: ReleaseInfo | undefined;
+  readonly releaseInfo: ReleaseInfo | undefined;
   /** The error message of this query, or empty if the member responded. */
   readonly problem: string;
 }
@@ -66,14 +66,14 @@ export class MemberReleases {
       if (!members.some((member) => member.id === id)) this.#lastKnown.delete(id);
     return Promise.all(
       members.map(async ({ id, peerAddress }): Promise<MemberRelease> => {
-        if (id === raft.id) return { id, peerAddress, facts: own, problem: '' };
+        if (id === raft.id) return { id, peerAddress, releaseInfo: own, problem: '' };
         try {
-          return { id, peerAddress, facts: await this.query(id), problem: '' };
+          return { id, peerAddress, releaseInfo: await this.query(id), problem: '' };
         } catch (error) {
           return {
             id,
             peerAddress,
-            facts: this.#lastKnown.get(id),
+            releaseInfo: this.#lastKnown.get(id),
             problem: messageOf(error),
           };
         }
@@ -85,8 +85,8 @@ export class MemberReleases {
   async query(peer: NodeId): Promise<ReleaseInfo> {
     const body = await this.#options.rpc.call(peer, PEER_STATUS, encodeJson({ upgrade: {} }), TIMEOUT_MS);
     const { version = '0.1.0', upgrade } = responseSchema.parse(decodeJson(body));
-    const facts = upgrade ?? { release: version, level: 0, firstLevel: 0 };
-    this.#lastKnown.set(peer, facts);
-    return facts;
+    const releaseInfo = upgrade ?? { release: version, level: 0, firstLevel: 0 };
+    this.#lastKnown.set(peer, releaseInfo);
+    return releaseInfo;
   }
 }

@@ -7,12 +7,12 @@ import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
 
 export interface ClientMetricSources {
   readonly traffic: ClientTraffic;
-  readonly answers: ResponseBudget;
+  readonly responseBudget: ResponseBudget;
   readonly bounds: RejectionLog;
 }
 
 export function addClientMetrics(metrics: Metrics, sources: ClientMetricSources): void {
-  const { traffic, answers, bounds } = sources;
+  const { traffic, responseBudget, bounds } = sources;
   const protocols = Object.entries(traffic.protocols);
   const byProtocol = (read: (one: (typeof protocols)[number][1]) => number): Sample<number>[] =>
     protocols.map(([protocol, one]) => ({ labels: { protocol }, value: read(one) }));
@@ -36,11 +36,11 @@ export function addClientMetrics(metrics: Metrics, sources: ClientMetricSources)
   metrics.gauge(
     'kvorum_answers_held_bytes',
     'Memory of answers that are being made or that clients have not read yet.',
-    () => answers.heldBytes,
+    () => responseBudget.heldBytes,
   );
   metrics.gauge(
     'kvorum_reads_waiting_for_memory',
     'Reads that wait for memory for their answers.',
-    () => answers.waitingReads,
+    () => responseBudget.waitingReads,
   );
 }

@@ -106,7 +106,7 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
         credentials,
         clientCertificates: clientCertificates === 'no' ? 'no' : 'judged',
         // Accept plaintext even if TLS is required, so that the client receives the reason for its rejection.
-        takesPlain: true,
+        acceptsPlain: true,
         handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS,
         protocols: ALPN_PROTOCOLS,
         accept(stream, rawStream) {

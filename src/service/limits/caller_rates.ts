@@ -53,18 +53,18 @@ export class CallerRateLimiter implements Middleware {
 }
 
 interface Limit {
-  readonly whose: string;
+  readonly subject: string;
   readonly perSecond: number;
   readonly buckets: TokenBuckets;
 }
 
-const limitOf = (whose: string, perSecond: number): Limit | undefined =>
-  perSecond === 0 ? undefined : { whose, perSecond, buckets: new TokenBuckets(perSecond, SECOND) };
+const limitOf = (subject: string, perSecond: number): Limit | undefined =>
+  perSecond === 0 ? undefined : { subject, perSecond, buckets: new TokenBuckets(perSecond, SECOND) };
 
 function check(limit: Limit | undefined, name: string | undefined, nowMs: number): void {
   if (limit === undefined || name === undefined) return;
   const retryAfterMs = limit.buckets.waitMs(name, nowMs);
   if (retryAfterMs === 0) return;
-  const message = `${limit.whose} may make ${limit.perSecond} requests a second at each node`;
+  const message = `${limit.subject} may make ${limit.perSecond} requests a second at each node`;
   throw new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
 }

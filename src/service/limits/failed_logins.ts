@@ -43,7 +43,7 @@ interface LoginFailures {
   /** The length of the current lockout, or 0 if the limit has not been reached. */
   waitMs: number;
   /** The attempt in progress. Beyond the limit, only one may run at a time. */
-  trial: ServiceCall | undefined;
+  pendingAttempt: ServiceCall | undefined;
 }
 
 export class FailedLogins implements Middleware {
@@ -68,8 +68,8 @@ export class FailedLogins implements Middleware {
     if (pair !== undefined && pair.waitMs > 0) {
       const leftMs = pair.lastMs + pair.waitMs - nowMs;
       if (leftMs > 0) throw rateLimitedError(leftMs);
-      if (pair.trial !== undefined) throw rateLimitedError(BUSY_RETRY_MS);
-      pair.trial = call;
+      if (pair.pendingAttempt !== undefined) throw rateLimitedError(BUSY_RETRY_MS);
+      pair.pendingAttempt = call;
     } else if (this.#trustedPairs.get(login.pair) === undefined) {
       const leftMs = this.#addresses?.waitMs(login.address, nowMs) ?? 0;
       if (leftMs > 0) throw rateLimitedError(leftMs);
@@ -80,7 +80,7 @@ export class FailedLogins implements Middleware {
     const login = loginOf(call);
     if (login === undefined) return;
     const pair = this.#pairs.get(login.pair);
-    if (pair?.trial === call) pair.trial = undefined;
+    if (pair?.pendingAttempt === call) pair.pendingAttempt = undefined;
     if (error === undefined) {
       this.#pairs.delete(login.pair);
       this.#trustedPairs.set(login.pair, true);
@@ -103,7 +103,7 @@ export class FailedLogins implements Middleware {
       failures: 0,
       lastMs: nowMs,
       waitMs: 0,
-      trial: undefined,
+      pendingAttempt: undefined,
     };
     this.#pairs.set(login.pair, pair);
     if (pair.waitMs > 0) {

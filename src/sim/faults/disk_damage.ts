@@ -53,7 +53,7 @@ export async function damageDisk(
       if ((await findDamage(trial, path)).every((damage) => existingDamage?.has(textOf(damage)))) continue;
     }
     await action.on(disk);
-    return action.told;
+    return action.description;
   }
   return undefined;
 }
@@ -63,7 +63,7 @@ function textOf(damage: Damage): string {
 }
 
 interface DamageAction {
-  readonly told: string;
+  readonly description: string;
   readonly on: (disk: MemoryDisk) => Promise<void> | void;
 }
 
@@ -73,7 +73,7 @@ function damageActionOf(
   shift: (fraction: number) => number,
 ): DamageAction | undefined {
   if (step.kind === 'lostFile') {
-    return { told: `${file} is gone`, on: (disk) => loseFile(disk, file) };
+    return { description: `${file} is gone`, on: (disk) => loseFile(disk, file) };
   }
   if (sizeBytes === 0) return undefined;
   const offset = Math.floor(shift(step.place) * sizeBytes);
@@ -81,20 +81,20 @@ function damageActionOf(
     case 'bitRot': {
       const { mask } = step;
       return {
-        told: `bits ${mask.toString(2)} of byte ${offset} of ${file} flipped`,
+        description: `bits ${mask.toString(2)} of byte ${offset} of ${file} flipped`,
         on: (disk) => disk.damage(file, offset, mask),
       };
     }
     case 'truncation':
       return {
-        told: `${file} cut to ${offset} of ${sizeBytes} bytes`,
+        description: `${file} cut to ${offset} of ${sizeBytes} bytes`,
         on: (disk) => disk.cutShort(file, offset),
       };
     case 'misdirectedWrite': {
       const bytes = Math.min(step.bytes, sizeBytes - offset);
       const from = Math.floor(step.from * (sizeBytes - bytes));
       return {
-        told: `${bytes} bytes of ${file} from offset ${from} written over those at ${offset}`,
+        description: `${bytes} bytes of ${file} from offset ${from} written over those at ${offset}`,
         on: (disk) => disk.misdirect(file, from, offset, bytes),
       };
     }

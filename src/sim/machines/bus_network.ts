@@ -58,7 +58,7 @@ export class BusNetwork implements NodeNetwork {
     const transport = new StreamTransport({
       id: identity.nodeId,
       clusterId: identity.clusterId,
-      ways: [new NatsConnector({ bus, cluster: CLUSTER, name, ports })],
+      connectors: [new NatsConnector({ bus, cluster: CLUSTER, name, ports })],
       ports,
     });
     const end = (powerLost: boolean): void => this.#broker.processEnded(process, powerLost);

@@ -357,7 +357,7 @@ export class MemoryDisk implements Disk, FileHost {
     if (node === undefined) throw notFound(from);
     const source = this.#directory(fromParent);
     const target = this.#directory(toParent);
-    if (target.entries.get(toName) === node) return; // two names of one file: as POSIX has it, nothing happens
+    if (target.entries.get(toName) === node) return; // POSIX: a no-op for two links to one file.
     if (source === target) {
       source.rename(fromName, toName, node);
     } else {

@@ -71,7 +71,7 @@ export class StorageEngine implements Engine {
   };
   onDamage: (error: Error) => void = () => undefined;
   history = new HistorySizeEstimator();
-  readonly room = new SpaceGate();
+  readonly spaceGate = new SpaceGate();
   readonly #tree: Tree;
   readonly #layers: Layers;
   readonly #shared: SharedReads | undefined;
@@ -139,7 +139,7 @@ export class StorageEngine implements Engine {
   }
 
   get behind(): boolean {
-    if (this.#queue.behind || this.room.held !== undefined) return true;
+    if (this.#queue.behind || this.spaceGate.held !== undefined) return true;
     return this.#throttle.limited && this.#throttle.delayMs(this.#clock.monotonicMs()) > 0;
   }
 
@@ -149,7 +149,7 @@ export class StorageEngine implements Engine {
   }
 
   caughtUp(): Promise<void> {
-    if (this.room.held !== undefined) return this.room.held;
+    if (this.spaceGate.held !== undefined) return this.spaceGate.held;
     if (this.#queue.behind) return this.#queue.until(() => !this.#queue.behind);
     // Without writes, nothing else updates the throttle when compaction catches up.
     this.#updateThrottle();
@@ -208,7 +208,7 @@ export class StorageEngine implements Engine {
   }
 
   compact(revision: number): void {
-    const removable = this.room.hasAmpleSpace ? this.history.removableRevision(revision) : revision;
+    const removable = this.spaceGate.hasAmpleSpace ? this.history.removableRevision(revision) : revision;
     this.#compactRevision = Math.max(this.#compactRevision, removable);
     this.history.compacted(removable);
     this.#shared?.publishCompacted(revision);
@@ -357,7 +357,7 @@ export class StorageEngine implements Engine {
     if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.dropRetained();
     const waiting = this.#layers.awaitingFlush.length;
     const own = memtablePressure(waiting, usedBytes / sizeBytes, this.#maxFrozenMemtables);
-    const pressure = Math.max(own, this.#tree.pressure ?? 0, this.room.pressure);
+    const pressure = Math.max(own, this.#tree.pressure ?? 0, this.spaceGate.pressure);
     this.#throttle.update(pressure, this.#clock.monotonicMs());
   }
 

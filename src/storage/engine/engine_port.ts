@@ -110,7 +110,7 @@ export interface Engine extends KvEngine {
   /** Estimates how much of the stored data is old versions. */
   readonly history: HistorySizeEstimator;
   /** Slows or stalls writes when disk space is low. */
-  readonly room: SpaceGate;
+  readonly spaceGate: SpaceGate;
   /** True while tree reads are synchronous. An entry applied in this turn then needs no `load`. */
   readonly synchronous: boolean;
   /**

@@ -268,7 +268,7 @@ export class RocksDbTree implements Tree {
       rows = writer.rows;
       this.#assertOpen();
     } catch (error) {
-      await writer.settled().catch(() => undefined); // the error that came first is the one to tell
+      await writer.settled().catch(() => undefined); // Report the first error instead.
       await fresh.close();
       await this.#files.remove(fresh.number);
       throw error;

@@ -60,8 +60,8 @@ interface OpenSnapshot extends SnapshotFile {
   /** True if `readSync` has read this snapshot since the newest one was published. */
   read: boolean;
   /** Number of reads at offset 0. */
-  begun: number;
-  /** The whole file is verified when `begun` reaches this count. */
+  readsFromStart: number;
+  /** The whole file is verified when `readsFromStart` reaches this count. */
   checkAt: number;
 }
 
@@ -149,7 +149,7 @@ export class SnapshotStore {
     if (snapshot === undefined) return undefined;
     snapshot.read = true;
     snapshot.idleRounds = 0;
-    if (offset === 0 && ++snapshot.begun >= snapshot.checkAt) this.#verifyInBackground(snapshot);
+    if (offset === 0 && ++snapshot.readsFromStart >= snapshot.checkAt) this.#verifyInBackground(snapshot);
     return readPart(snapshot, offset, maxBytes);
   }
 
@@ -259,7 +259,7 @@ export class SnapshotStore {
     snapshot.checkAt = Number.POSITIVE_INFINITY;
     this.#check(snapshot).then(
       () => {
-        snapshot.checkAt = 2 * snapshot.begun;
+        snapshot.checkAt = 2 * snapshot.readsFromStart;
       },
       (error: unknown) => this.#discard(snapshot, error),
     );
@@ -346,7 +346,7 @@ export class SnapshotStore {
       claims: new Map(),
       idleRounds: 0,
       read: false,
-      begun: 0,
+      readsFromStart: 0,
       checkAt: 2,
     };
     this.#snapshots.push(snapshot);

@@ -50,7 +50,7 @@ export interface CompactorOptions {
   readonly store: TableStore;
   readonly runner: JobRunner;
   readonly ports: Ports;
-  readonly picking: CompactionOptions;
+  readonly pickerOptions: CompactionOptions;
   readonly tables: TableOptions;
   /** Compaction rate limit when there is no backlog. */
   readonly idleBytesPerSecond: number;
@@ -106,7 +106,7 @@ export class Compactor {
   }
 
   get pendingBytes(): number {
-    return pendingCompactionBytes(this.#options.store.levels, this.#options.picking);
+    return pendingCompactionBytes(this.#options.store.levels, this.#options.pickerOptions);
   }
 
   /**
@@ -150,9 +150,9 @@ export class Compactor {
   async #run(): Promise<void> {
     // Yield, so that picking does not run in the caller's event loop turn.
     await new Promise<void>((resolve) => this.#options.ports.timers.afterIo(resolve));
-    const { store, picking, damaged } = this.#options;
+    const { store, pickerOptions, damaged } = this.#options;
     while (this.#pauseCount === 0 && store.failure === undefined) {
-      const next = pickCompaction(store.levels, store.compactRevision, picking, damaged);
+      const next = pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged);
       this.#blocked = next === undefined && damaged.size > 0;
       if (next === undefined) this.#subtractsGarbage = true;
       if (next === undefined || !(await this.#compact(next))) break;
@@ -272,7 +272,7 @@ export class Compactor {
    */
   async #fitToFreeSpace(compaction: Compaction): Promise<Compaction | undefined> {
     if (compaction.kind === 'move') return compaction;
-    const { disk, store, tables, picking, damaged } = this.#options;
+    const { disk, store, tables, pickerOptions, damaged } = this.#options;
     const freeBytes = await disk.spaceLeftBytes(store.directory);
     const { levels, compactRevision } = store;
     // Assume that a small store has small flushes.
@@ -281,10 +281,11 @@ export class Compactor {
     for (const flushes of [HEADROOM_FLUSHES, 1]) {
       const availableBytes = freeBytes - flushes * flushBytes;
       const fits = (merge: Merge): boolean => this.#outputBytes(merge) <= availableBytes;
-      const fitting = fitToFreeSpace(levels, compaction, picking, fits);
+      const fitting = fitToFreeSpace(levels, compaction, pickerOptions, fits);
       if (fitting !== undefined) return fitting;
-      const garbage = pickGarbage(levels, compactRevision, picking, damaged);
-      const smaller = garbage === undefined ? undefined : fitToFreeSpace(levels, garbage, picking, fits);
+      const garbage = pickGarbage(levels, compactRevision, pickerOptions, damaged);
+      const smaller =
+        garbage === undefined ? undefined : fitToFreeSpace(levels, garbage, pickerOptions, fits);
       if (smaller !== undefined) return smaller;
     }
     return undefined;
@@ -338,9 +339,9 @@ export class Compactor {
 
   /** Recomputes the write pressure and the compaction rate from the current levels. */
   #updatePressure(): void {
-    const { store, picking, idleBytesPerSecond } = this.#options;
-    const runs = store.levels.runCount() / picking.l0Trigger;
-    const backlogRatio = pendingCompactionBytes(store.levels, picking) / picking.levelBaseBytes;
+    const { store, pickerOptions, idleBytesPerSecond } = this.#options;
+    const runs = store.levels.runCount() / pickerOptions.l0Trigger;
+    const backlogRatio = pendingCompactionBytes(store.levels, pickerOptions) / pickerOptions.levelBaseBytes;
     const pressure = Math.max(
       clampedFraction(runs, L0_SLOWDOWN_FACTOR, L0_STALL_FACTOR),
       clampedFraction(backlogRatio, BACKLOG_SLOWDOWN_FACTOR, BACKLOG_STALL_FACTOR),

@@ -120,7 +120,7 @@ export class TablesTree implements Tree {
       store,
       runner: this.#runner,
       ports,
-      picking: this.#pickerOptions,
+      pickerOptions: this.#pickerOptions,
       tables: this.#tableOptions,
       idleBytesPerSecond: settings.compactionRateBytes,
       damaged: this.#damages.fileNumbers,

@@ -11,15 +11,15 @@ import type { KeySelection, RangeView } from '../../../src/client/types/store_ty
 import type { ErrorCode } from '../../../src/errors.ts';
 import { sleep } from '../../waiting.ts';
 import {
-  type Answer,
   type Door,
   type DoorCompare,
+  type DoorEntry,
   DoorError,
+  type DoorEvent,
   type DoorOperation,
+  type DoorResponse,
+  type DoorResult,
   type DoorWatch,
-  type Seen,
-  type SeenEntry,
-  type SeenEvent,
 } from './door.ts';
 
 export type Request =
@@ -41,7 +41,7 @@ export interface Case {
 }
 
 /** The key prefix, base revision and lease IDs that isolate a run. */
-interface Names {
+interface RunScope {
   readonly prefix: string;
   readonly base: number;
   readonly firstLease: bigint;
@@ -66,25 +66,25 @@ export class CaseRunner {
     { steps }: Case,
   ): Promise<{ readonly said: string[]; readonly expected: string[] }> {
     const run = ++this.#runs;
-    const names: Names = {
+    const names: RunScope = {
       prefix: `case ${run}/`,
       base: this.#revision(),
       firstLease: 1_000n * BigInt(run),
     };
     const said: string[] = [];
     for (const [request] of steps) {
-      const asked = isAboutQuotas(request) && door.quotas === undefined ? other : door;
-      said.push(await this.#say(asked, request, names));
+      const asked = isQuotaRequest(request) && door.quotas === undefined ? other : door;
+      said.push(await this.#runStep(asked, request, names));
     }
     const expected = steps.map(([, text]) =>
-      text.startsWith('! ') ? `! ${door.shows(text.slice(2) as ErrorCode)}` : text,
+      text.startsWith('! ') ? `! ${door.reportedCode(text.slice(2) as ErrorCode)}` : text,
     );
     return { said, expected };
   }
 
-  async #say(door: Door, request: Request, names: Names): Promise<string> {
+  async #runStep(door: Door, request: Request, names: RunScope): Promise<string> {
     try {
-      return await say(door, request, names);
+      return await runRequest(door, request, names);
     } catch (error) {
       if (!(error instanceof DoorError)) throw error;
       return `! ${error.code}`;
@@ -92,7 +92,7 @@ export class CaseRunner {
   }
 }
 
-async function say(door: Door, request: Request, names: Names): Promise<string> {
+async function runRequest(door: Door, request: Request, names: RunScope): Promise<string> {
   const { base, firstLease } = names;
   switch (request.type) {
     case 'compact':
@@ -101,7 +101,7 @@ async function say(door: Door, request: Request, names: Names): Promise<string> 
     case 'setQuota':
     case 'removeQuota':
     case 'quotas':
-      return sayQuotas(door, request, names);
+      return runQuotaRequest(door, request, names);
     case 'grant':
       return `granted ${await door.grant(request.lease + firstLease, request.ttlMs)} ms`;
     case 'revoke':
@@ -113,7 +113,7 @@ async function say(door: Door, request: Request, names: Names): Promise<string> 
     case 'lease': {
       const found = await door.lease(request.lease + firstLease);
       if (found === undefined) return 'no lease';
-      return [`${found.ttlMs} ms`, ...found.keys.map((key) => keyOut(key, names))].join(' ');
+      return [`${found.ttlMs} ms`, ...found.keys.map((key) => formatKey(key, names))].join(' ');
     }
     case 'leases': {
       const own = (await door.leases()).filter((id) => id > firstLease && id < firstLease + 1_000n);
@@ -122,21 +122,21 @@ async function say(door: Door, request: Request, names: Names): Promise<string> 
     case 'watch': {
       const { fromRevision, keys, prevKv, events } = request;
       const from = fromRevision + base;
-      const seen = await door.watch({ keys: keysIn(keys, names), fromRevision: from, prevKv, events });
-      return seen.map((event) => eventOut(event, names)).join(', ');
+      const seen = await door.watch({ keys: scopeKeys(keys, names), fromRevision: from, prevKv, events });
+      return seen.map((event) => formatEvent(event, names)).join(', ');
     }
     default:
-      return answerOut(await door.run(operationIn(request, names)), names);
+      return formatResponse(await door.run(scopeOperation(request, names)), names);
   }
 }
 
 type QuotaRequest = Request & { readonly type: 'setQuota' | 'removeQuota' | 'quotas' };
 
-function isAboutQuotas({ type }: Request): boolean {
+function isQuotaRequest({ type }: Request): boolean {
   return type === 'setQuota' || type === 'removeQuota' || type === 'quotas';
 }
 
-async function sayQuotas({ quotas }: Door, request: QuotaRequest, names: Names): Promise<string> {
+async function runQuotaRequest({ quotas }: Door, request: QuotaRequest, names: RunScope): Promise<string> {
   if (quotas === undefined) throw new Error('no door to ask for quotas');
   switch (request.type) {
     case 'setQuota':
@@ -154,7 +154,7 @@ async function sayQuotas({ quotas }: Door, request: QuotaRequest, names: Names):
         all = await quotas.list();
       }
       const own = all.filter(({ prefix }) => prefix.startsWith(names.prefix));
-      return own.map((quota) => quotaOut(quota, names)).join(', ') || 'no quotas';
+      return own.map((quota) => formatQuota(quota, names)).join(', ') || 'no quotas';
     }
   }
 }
@@ -163,7 +163,7 @@ async function sayQuotas({ quotas }: Door, request: QuotaRequest, names: Names):
  * Formats a quota as `p/ 2 of 3 keys, 10 of 100 bytes`. A limit of 0 means unlimited. The byte count excludes
  * the run's prefix.
  */
-function quotaOut(
+function formatQuota(
   {
     prefix,
     keys,
@@ -171,50 +171,50 @@ function quotaOut(
     bytes,
     maxBytes,
   }: Awaited<ReturnType<NonNullable<Door['quotas']>['list']>>[number],
-  names: Names,
+  names: RunScope,
 ): string {
   const own = bytes - keys * names.prefix.length;
-  return `${keyOut(prefix, names)} ${keys} of ${maxKeys} keys, ${own} of ${maxBytes} bytes`;
+  return `${formatKey(prefix, names)} ${keys} of ${maxKeys} keys, ${own} of ${maxBytes} bytes`;
 }
 
-function operationIn(operation: DoorOperation, names: Names): DoorOperation {
+function scopeOperation(operation: DoorOperation, names: RunScope): DoorOperation {
   switch (operation.type) {
     case 'put': {
       const { key, lease, ...rest } = operation;
-      const put = { ...rest, key: keyIn(key, names) };
+      const put = { ...rest, key: scopeKey(key, names) };
       return lease === undefined ? put : { ...put, lease: lease + names.firstLease };
     }
     case 'delete':
-      return { ...operation, keys: keysIn(operation.keys, names) };
+      return { ...operation, keys: scopeKeys(operation.keys, names) };
     case 'range': {
       const { keys, view, revision, ...rest } = operation;
-      const range = { ...rest, keys: keysIn(keys, names) };
+      const range = { ...rest, keys: scopeKeys(keys, names) };
       return {
         ...range,
-        ...(view === undefined ? {} : { view: viewIn(view, names) }),
+        ...(view === undefined ? {} : { view: scopeView(view, names) }),
         ...(revision === undefined ? {} : { revision: revision + names.base }),
       };
     }
     case 'txn': {
-      const inner = (one: DoorOperation): DoorOperation => operationIn(one, names);
-      const compare = operation.compare.map((one) => compareIn(one, names));
+      const inner = (one: DoorOperation): DoorOperation => scopeOperation(one, names);
+      const compare = operation.compare.map((one) => scopeCompare(one, names));
       return { type: 'txn', compare, then: operation.then.map(inner), else: operation.else.map(inner) };
     }
   }
 }
 
-function keyIn(key: string, { prefix }: Names): string {
+function scopeKey(key: string, { prefix }: RunScope): string {
   // The empty key gets no prefix.
   return key === '' ? '' : prefix + key;
 }
 
-function keysIn({ key, prefix, start, end }: KeySelection, names: Names): KeySelection {
-  if (key !== undefined) return { key: keyIn(String(key), names) };
+function scopeKeys({ key, prefix, start, end }: KeySelection, names: RunScope): KeySelection {
+  if (key !== undefined) return { key: scopeKey(String(key), names) };
   if (prefix !== undefined) return { prefix: names.prefix + String(prefix) };
-  return { start: keyIn(String(start), names), end: keyIn(String(end), names) };
+  return { start: scopeKey(String(start), names), end: scopeKey(String(end), names) };
 }
 
-function viewIn(view: RangeView, { base }: Names): RangeView {
+function scopeView(view: RangeView, { base }: RunScope): RangeView {
   const moved: Record<string, number> = {};
   for (const name of [
     'minModRevision',
@@ -228,11 +228,11 @@ function viewIn(view: RangeView, { base }: Names): RangeView {
   return { ...view, ...moved };
 }
 
-function compareIn(compare: DoorCompare, names: Names): DoorCompare {
+function scopeCompare(compare: DoorCompare, names: RunScope): DoorCompare {
   const { key, end, prefix } = compare;
   const where = {
-    ...(key === undefined ? {} : { key: keyIn(key, names) }),
-    ...(end === undefined ? {} : { end: keyIn(end, names) }),
+    ...(key === undefined ? {} : { key: scopeKey(key, names) }),
+    ...(end === undefined ? {} : { end: scopeKey(end, names) }),
     ...(prefix === undefined ? {} : { prefix: names.prefix + prefix }),
   };
   const { is = '=' } = compare;
@@ -246,13 +246,13 @@ function compareIn(compare: DoorCompare, names: Names): DoorCompare {
     : { ...where, is, value: compare.value };
 }
 
-function answerOut({ revision, result }: Answer, names: Names): string {
-  return `${resultOut(result, names)} @${revision - names.base}`;
+function formatResponse({ revision, result }: DoorResponse, names: RunScope): string {
+  return `${formatResult(result, names)} @${revision - names.base}`;
 }
 
-function resultOut(result: Seen, names: Names): string {
-  const was = (entries: readonly SeenEntry[]): string =>
-    entries.length === 0 ? '' : ` was ${entriesOut(entries, names)}`;
+function formatResult(result: DoorResult, names: RunScope): string {
+  const was = (entries: readonly DoorEntry[]): string =>
+    entries.length === 0 ? '' : ` was ${formatEntries(entries, names)}`;
   switch (result.type) {
     case 'put':
       return `put${was(result.previous === undefined ? [] : [result.previous])}`;
@@ -260,33 +260,33 @@ function resultOut(result: Seen, names: Names): string {
       return `deleted ${result.deleted}${was(result.previous)}`;
     case 'range': {
       const { entries, more, count } = result;
-      return `[${entriesOut(entries, names)}] of ${count}${more ? ' more' : ''}`;
+      return `[${formatEntries(entries, names)}] of ${count}${more ? ' more' : ''}`;
     }
     case 'txn':
-      return `${result.succeeded ? 'yes' : 'no'} {${result.results.map((one) => resultOut(one, names)).join('; ')}}`;
+      return `${result.succeeded ? 'yes' : 'no'} {${result.results.map((one) => formatResult(one, names)).join('; ')}}`;
   }
 }
 
-function entriesOut(entries: readonly SeenEntry[], names: Names): string {
-  return entries.map((entry) => entryOut(entry, names)).join(', ');
+function formatEntries(entries: readonly DoorEntry[], names: RunScope): string {
+  return entries.map((entry) => formatEntry(entry, names)).join(', ');
 }
 
 /**
  * Formats an entry as `a=1 c2m3v2` (create revision 2, mod revision 3, version 2), followed by its lease, if
  * any.
  */
-function entryOut(entry: Omit<SeenEntry, 'lease'> & { readonly lease?: bigint }, names: Names): string {
+function formatEntry(entry: Omit<DoorEntry, 'lease'> & { readonly lease?: bigint }, names: RunScope): string {
   const { key, value, createRevision, modRevision, version, lease = 0n } = entry;
   const created = createRevision === 0 ? 0 : createRevision - names.base;
   const attached = lease === 0n ? '' : ` L${lease - names.firstLease}`;
-  return `${keyOut(key, names)}=${value} c${created}m${modRevision - names.base}v${version}${attached}`;
+  return `${formatKey(key, names)}=${value} c${created}m${modRevision - names.base}v${version}${attached}`;
 }
 
-function keyOut(key: string, { prefix }: Names): string {
+function formatKey(key: string, { prefix }: RunScope): string {
   if (!key.startsWith(prefix)) throw new Error(`the key ${key} is none of this run`);
   return key.slice(prefix.length);
 }
 
-function eventOut({ type, entry, previous }: SeenEvent, names: Names): string {
-  return `${type} ${entryOut(entry, names)}${previous === undefined ? '' : ` was ${entryOut(previous, names)}`}`;
+function formatEvent({ type, entry, previous }: DoorEvent, names: RunScope): string {
+  return `${type} ${formatEntry(entry, names)}${previous === undefined ? '' : ` was ${formatEntry(previous, names)}`}`;
 }

@@ -30,10 +30,10 @@ const txn = (
   then: readonly DoorOperation[],
   otherwise: readonly DoorOperation[] = [],
 ): DoorTxn => ({ type: 'txn', compare, then, else: otherwise });
-const ALL: KeySelection = { prefix: '' };
+const ALL_KEYS: KeySelection = { prefix: '' };
 
 /** Writes five keys at revisions 1 to 6. Key `b` is written twice. */
-const FIVE: readonly Step[] = [
+const PUT_FIVE_KEYS: readonly Step[] = [
   [put('b', '4'), 'put @1'],
   [put('d', '2'), 'put @2'],
   [put('b', '9'), 'put @3'],
@@ -43,65 +43,65 @@ const FIVE: readonly Step[] = [
 ];
 const [A, B, C, D, E] = ['a=5 c6m6v1', 'b=9 c1m3v2', 'c=3 c5m5v1', 'd=2 c2m2v1', 'e=1 c4m4v1'];
 
-function ranges(name: string, view: RangeView, expected: string, keys: KeySelection = ALL): Case {
-  return { name: `range: ${name}`, steps: [...FIVE, [get(keys, view), `${expected} @6`]] };
+function rangeCase(name: string, view: RangeView, expected: string, keys: KeySelection = ALL_KEYS): Case {
+  return { name: `range: ${name}`, steps: [...PUT_FIVE_KEYS, [get(keys, view), `${expected} @6`]] };
 }
 
 const RANGES: readonly Case[] = [
-  ranges('all of it, in order', {}, `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`),
-  ranges('from one key to before another', {}, `[${B}, ${C}] of 2`, { start: 'b', end: 'd' }),
-  ranges('a range of one key', {}, `[${C}] of 1`, { start: 'c', end: 'd' }),
-  ranges('an empty range', {}, '[] of 0', { start: 'x', end: 'y' }),
-  ranges('a range whose end lies before its start', {}, '[] of 0', { start: 'd', end: 'b' }),
-  ranges('a limit, and how many there are', { limit: 2 }, `[${A}, ${B}] of 5 more`),
-  ranges('a limit that is just enough', { limit: 5 }, `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`),
-  ranges('downwards', { sortOrder: 'descend' }, `[${E}, ${D}, ${C}, ${B}, ${A}] of 5`),
-  ranges('downwards with a limit', { sortOrder: 'descend', limit: 1 }, `[${E}] of 5 more`),
-  ranges('by value', { sortTarget: 'value' }, `[${E}, ${D}, ${C}, ${A}, ${B}] of 5`),
-  ranges(
+  rangeCase('all of it, in order', {}, `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`),
+  rangeCase('from one key to before another', {}, `[${B}, ${C}] of 2`, { start: 'b', end: 'd' }),
+  rangeCase('a range of one key', {}, `[${C}] of 1`, { start: 'c', end: 'd' }),
+  rangeCase('an empty range', {}, '[] of 0', { start: 'x', end: 'y' }),
+  rangeCase('a range whose end lies before its start', {}, '[] of 0', { start: 'd', end: 'b' }),
+  rangeCase('a limit, and how many there are', { limit: 2 }, `[${A}, ${B}] of 5 more`),
+  rangeCase('a limit that is just enough', { limit: 5 }, `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`),
+  rangeCase('downwards', { sortOrder: 'descend' }, `[${E}, ${D}, ${C}, ${B}, ${A}] of 5`),
+  rangeCase('downwards with a limit', { sortOrder: 'descend', limit: 1 }, `[${E}] of 5 more`),
+  rangeCase('by value', { sortTarget: 'value' }, `[${E}, ${D}, ${C}, ${A}, ${B}] of 5`),
+  rangeCase(
     'by value downwards',
     { sortTarget: 'value', sortOrder: 'descend', limit: 2 },
     `[${B}, ${A}] of 5 more`,
   ),
-  ranges('by version, ties by key', { sortTarget: 'version' }, `[${A}, ${C}, ${D}, ${E}, ${B}] of 5`),
-  ranges('by createRevision', { sortTarget: 'createRevision' }, `[${B}, ${D}, ${E}, ${C}, ${A}] of 5`),
-  ranges(
+  rangeCase('by version, ties by key', { sortTarget: 'version' }, `[${A}, ${C}, ${D}, ${E}, ${B}] of 5`),
+  rangeCase('by createRevision', { sortTarget: 'createRevision' }, `[${B}, ${D}, ${E}, ${C}, ${A}] of 5`),
+  rangeCase(
     'by modRevision downwards',
     { sortTarget: 'modRevision', sortOrder: 'descend' },
     `[${A}, ${C}, ${E}, ${B}, ${D}] of 5`,
   ),
-  ranges('keys only', { keysOnly: true, limit: 2 }, `[${'a= c6m6v1'}, ${'b= c1m3v2'}] of 5 more`),
-  ranges(
+  rangeCase('keys only', { keysOnly: true, limit: 2 }, `[${'a= c6m6v1'}, ${'b= c1m3v2'}] of 5 more`),
+  rangeCase(
     'keys only, by value',
     { keysOnly: true, sortTarget: 'value', limit: 2 },
     `[${'e= c4m4v1'}, ${'d= c2m2v1'}] of 5 more`,
   ),
-  ranges('only a count', { countOnly: true }, '[] of 5'),
-  ranges('a filter by modRevision', { minModRevision: 3, maxModRevision: 4 }, `[${B}, ${E}] of 5`),
-  ranges(
+  rangeCase('only a count', { countOnly: true }, '[] of 5'),
+  rangeCase('a filter by modRevision', { minModRevision: 3, maxModRevision: 4 }, `[${B}, ${E}] of 5`),
+  rangeCase(
     'a filter by createRevision',
     { minCreateRevision: 2, maxCreateRevision: 5 },
     `[${C}, ${D}, ${E}] of 5`,
   ),
-  ranges('a filter before the limit', { minModRevision: 4, limit: 1 }, `[${A}] of 5 more`),
-  ranges(
+  rangeCase('a filter before the limit', { minModRevision: 4, limit: 1 }, `[${A}] of 5 more`),
+  rangeCase(
     'a filter, a sort and a limit',
     { maxModRevision: 5, sortTarget: 'modRevision', sortOrder: 'descend', limit: 2 },
     `[${C}, ${E}] of 5 more`,
   ),
-  ranges('a filter that nothing passes', { minModRevision: 100 }, '[] of 5'),
+  rangeCase('a filter that nothing passes', { minModRevision: 100 }, '[] of 5'),
   {
     name: 'range: as of a revision',
     steps: [
-      ...FIVE,
-      [get(ALL, {}, { revision: 2 }), '[b=4 c1m1v1, d=2 c2m2v1] of 2 @6'],
+      ...PUT_FIVE_KEYS,
+      [get(ALL_KEYS, {}, { revision: 2 }), '[b=4 c1m1v1, d=2 c2m2v1] of 2 @6'],
       [get('b', {}, { revision: 3 }), '[b=9 c1m3v2] of 1 @6'],
       [get('a', {}, { revision: 3 }), '[] of 0 @6'],
     ],
   },
   {
     name: 'range: sequential reads see what was written through the same door',
-    steps: [...FIVE, [get('a', {}, { level: 'sequential' }), `[${A}] of 1 @6`]],
+    steps: [...PUT_FIVE_KEYS, [get('a', {}, { level: 'sequential' }), `[${A}] of 1 @6`]],
   },
   {
     name: 'range: a revision that has not come',
@@ -153,7 +153,7 @@ const WRITES: readonly Case[] = [
     name: 'put: a key that is too long',
     steps: [
       [put('k'.repeat(2_000), '1'), '! KEY_TOO_LARGE'],
-      [get(ALL), '[] of 0 @0'],
+      [get(ALL_KEYS), '[] of 0 @0'],
     ],
   },
   { name: 'put: a value that is too long', steps: [[put('a', 'v'.repeat(70_000)), '! VALUE_TOO_LARGE']] },
@@ -161,7 +161,7 @@ const WRITES: readonly Case[] = [
     name: 'put: text beyond ASCII',
     steps: [
       [put('grün', '✓'), 'put @1'],
-      [get(ALL), '[grün=✓ c1m1v1] of 1 @1'],
+      [get(ALL_KEYS), '[grün=✓ c1m1v1] of 1 @1'],
     ],
   },
   {
@@ -194,46 +194,49 @@ const WRITES: readonly Case[] = [
   {
     name: 'delete: a range, at one revision',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [del({ start: 'b', end: 'e' }, { prevKv: true }), `deleted 3 was ${B}, ${C}, ${D} @7`],
-      [get(ALL), `[${A}, ${E}] of 2 @7`],
+      [get(ALL_KEYS), `[${A}, ${E}] of 2 @7`],
     ],
   },
-  { name: 'delete: a prefix', steps: [...FIVE, [del(ALL), 'deleted 5 @7'], [del(ALL), 'deleted 0 @7']] },
+  {
+    name: 'delete: a prefix',
+    steps: [...PUT_FIVE_KEYS, [del(ALL_KEYS), 'deleted 5 @7'], [del(ALL_KEYS), 'deleted 0 @7']],
+  },
 ];
 
-function compares(name: string, compare: DoorCompare, holds: boolean): Case {
+function compareCase(name: string, compare: DoorCompare, holds: boolean): Case {
   const expected = holds ? 'yes {} @6' : 'no {} @6';
-  return { name: `compare: ${name}`, steps: [...FIVE, [txn([compare], []), expected]] };
+  return { name: `compare: ${name}`, steps: [...PUT_FIVE_KEYS, [txn([compare], []), expected]] };
 }
 
 const COMPARES: readonly Case[] = [
-  compares('a value', { key: 'a', value: '5' }, true),
-  compares('another value', { key: 'a', value: '6' }, false),
-  compares('a greater value', { key: 'a', value: '4', is: '>' }, true),
-  compares('a lesser value', { key: 'a', value: '4', is: '<' }, false),
-  compares('a value that differs', { key: 'a', value: '4', is: '!=' }, true),
-  compares('the value of a key that is not there', { key: 'x', value: '', is: '=' }, false),
-  compares('that the value of a key that is not there differs', { key: 'x', value: '1', is: '!=' }, false),
-  compares('a version', { key: 'b', version: 2 }, true),
-  compares('that a key is there', { key: 'b', version: 0, is: '>' }, true),
-  compares('that a key is not there', { key: 'x', version: 0 }, true),
-  compares('a createRevision', { key: 'b', createRevision: 1 }, true),
-  compares('a createRevision before another', { key: 'b', createRevision: 1, is: '<' }, false),
-  compares('a modRevision', { key: 'b', modRevision: 3 }, true),
-  compares('a modRevision after another', { key: 'b', modRevision: 3, is: '>' }, false),
-  compares('the createRevision of a key that is not there', { key: 'x', createRevision: 0 }, true),
-  compares('a lease where there is none', { key: 'a', lease: 0n }, true),
-  compares('a lease', { key: 'a', lease: 1n }, false),
-  compares('all versions of a range', { key: 'c', end: 'f', version: 1 }, true),
-  compares('a range with one that differs', { key: 'a', end: 'f', version: 1 }, false),
-  compares('a prefix', { prefix: '', modRevision: 1, is: '>' }, true),
-  compares('a prefix without keys, as a key that is not there', { prefix: 'x', version: 0 }, true),
-  compares('the values of a prefix without keys', { prefix: 'x', value: '1', is: '!=' }, false),
+  compareCase('a value', { key: 'a', value: '5' }, true),
+  compareCase('another value', { key: 'a', value: '6' }, false),
+  compareCase('a greater value', { key: 'a', value: '4', is: '>' }, true),
+  compareCase('a lesser value', { key: 'a', value: '4', is: '<' }, false),
+  compareCase('a value that differs', { key: 'a', value: '4', is: '!=' }, true),
+  compareCase('the value of a key that is not there', { key: 'x', value: '', is: '=' }, false),
+  compareCase('that the value of a key that is not there differs', { key: 'x', value: '1', is: '!=' }, false),
+  compareCase('a version', { key: 'b', version: 2 }, true),
+  compareCase('that a key is there', { key: 'b', version: 0, is: '>' }, true),
+  compareCase('that a key is not there', { key: 'x', version: 0 }, true),
+  compareCase('a createRevision', { key: 'b', createRevision: 1 }, true),
+  compareCase('a createRevision before another', { key: 'b', createRevision: 1, is: '<' }, false),
+  compareCase('a modRevision', { key: 'b', modRevision: 3 }, true),
+  compareCase('a modRevision after another', { key: 'b', modRevision: 3, is: '>' }, false),
+  compareCase('the createRevision of a key that is not there', { key: 'x', createRevision: 0 }, true),
+  compareCase('a lease where there is none', { key: 'a', lease: 0n }, true),
+  compareCase('a lease', { key: 'a', lease: 1n }, false),
+  compareCase('all versions of a range', { key: 'c', end: 'f', version: 1 }, true),
+  compareCase('a range with one that differs', { key: 'a', end: 'f', version: 1 }, false),
+  compareCase('a prefix', { prefix: '', modRevision: 1, is: '>' }, true),
+  compareCase('a prefix without keys, as a key that is not there', { prefix: 'x', version: 0 }, true),
+  compareCase('the values of a prefix without keys', { prefix: 'x', value: '1', is: '!=' }, false),
   {
     name: 'compare: all must hold',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [
         txn(
           [
@@ -260,21 +263,28 @@ const COMPARES: readonly Case[] = [
 
 const NESTED: DoorTxn = txn(
   [{ key: 'a', value: '1' }],
-  [put('b', 'then', { prevKv: true }), txn([{ key: 'b', version: 0 }], [get(ALL)], [get('a')]), get('b')],
+  [
+    put('b', 'then', { prevKv: true }),
+    txn([{ key: 'b', version: 0 }], [get(ALL_KEYS)], [get('a')]),
+    get('b'),
+  ],
   [txn([], [put('c', 'deep')]), get('c')],
 );
 
 /** A transaction nested ten levels deep. */
-let deep: DoorOperation = put('deep', '1');
-for (let depth = 0; depth < 10; depth++) deep = txn([], [deep]);
+let deepTxn: DoorOperation = put('deep', '1');
+for (let depth = 0; depth < 10; depth++) deepTxn = txn([], [deepTxn]);
 
 const TXNS: readonly Case[] = [
   {
     name: 'txn: one revision for all that it writes',
     steps: [
-      [txn([], [put('a', '1'), put('b', '2'), get(ALL)]), 'yes {put; put; [a=1 c1m1v1, b=2 c1m1v1] of 2} @1'],
+      [
+        txn([], [put('a', '1'), put('b', '2'), get(ALL_KEYS)]),
+        'yes {put; put; [a=1 c1m1v1, b=2 c1m1v1] of 2} @1',
+      ],
       [txn([], [del('a'), put('c', '3'), del('x')]), 'yes {deleted 1; put; deleted 0} @2'],
-      [get(ALL), '[b=2 c1m1v1, c=3 c2m2v1] of 2 @2'],
+      [get(ALL_KEYS), '[b=2 c1m1v1, c=3 c2m2v1] of 2 @2'],
     ],
   },
   {
@@ -307,13 +317,13 @@ const TXNS: readonly Case[] = [
   {
     name: 'txn: ranges with options',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [
         txn(
           [],
           [
-            get(ALL, { sortTarget: 'value', limit: 2 }),
-            get(ALL, { countOnly: true }),
+            get(ALL_KEYS, { sortTarget: 'value', limit: 2 }),
+            get(ALL_KEYS, { countOnly: true }),
             get('b', {}, { revision: 1 }),
           ],
         ),
@@ -324,7 +334,7 @@ const TXNS: readonly Case[] = [
   {
     name: 'txn: deletes tell what they remove, and may meet',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [
         txn(
           [],
@@ -351,7 +361,7 @@ const TXNS: readonly Case[] = [
     steps: [
       [txn([], [put('a', '1'), put('a', '2')]), '! DUPLICATE_KEY'],
       [txn([], [put('a', '1'), txn([], [put('a', '2')])]), '! DUPLICATE_KEY'],
-      [txn([], [put('b', '1'), del(ALL)]), '! DUPLICATE_KEY'],
+      [txn([], [put('b', '1'), del(ALL_KEYS)]), '! DUPLICATE_KEY'],
       [txn([], [put('a', '1')], [put('a', '2')]), 'yes {put} @1'],
     ],
   },
@@ -372,13 +382,13 @@ const TXNS: readonly Case[] = [
         ),
         '! TOO_MANY_OPERATIONS',
       ],
-      [get(ALL), '[] of 0 @0'],
+      [get(ALL_KEYS), '[] of 0 @0'],
     ],
   },
   {
     name: 'txn: too deep',
     steps: [
-      [txn([], [deep]), '! TXN_TOO_DEEP'],
+      [txn([], [deepTxn]), '! TXN_TOO_DEEP'],
       [get('deep'), '[] of 0 @0'],
     ],
   },
@@ -398,19 +408,19 @@ const HISTORY: readonly Case[] = [
   {
     name: 'compaction: what lies below cannot be read any more, by whatever read',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [{ type: 'compact', revision: 4 }, 'compacted'],
       [get('b', {}, { revision: 3 }), '! COMPACTED'],
-      [get(ALL, {}, { revision: 3 }), '! COMPACTED'],
+      [get(ALL_KEYS, {}, { revision: 3 }), '! COMPACTED'],
       [txn([], [get('b', {}, { revision: 3 })]), '! COMPACTED'],
       [get('b', {}, { revision: 4 }), `[${B}] of 1 @6`],
-      [get(ALL), `[${A}, ${B}, ${C}, ${D}, ${E}] of 5 @6`],
+      [get(ALL_KEYS), `[${A}, ${B}, ${C}, ${D}, ${E}] of 5 @6`],
     ],
   },
   {
     name: 'compaction: done before, or of what has not come',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [{ type: 'compact', revision: 4 }, 'compacted'],
       [{ type: 'compact', revision: 4 }, '! COMPACTED'],
       [{ type: 'compact', revision: 3 }, '! COMPACTED'],
@@ -420,19 +430,19 @@ const HISTORY: readonly Case[] = [
   {
     name: 'watch: what happened from a revision on, in order',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [del('b'), 'deleted 1 @7'],
       [
         { type: 'watch', keys: { key: 'b' }, fromRevision: 1, prevKv: false, events: 3 },
         'put b=4 c1m1v1, put b=9 c1m3v2, delete b= c0m7v0',
       ],
-      [{ type: 'watch', keys: ALL, fromRevision: 5, prevKv: false, events: 2 }, `put ${C}, put ${A}`],
+      [{ type: 'watch', keys: ALL_KEYS, fromRevision: 5, prevKv: false, events: 2 }, `put ${C}, put ${A}`],
     ],
   },
   {
     name: 'watch: with what was there before',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [del('b'), 'deleted 1 @7'],
       [
         { type: 'watch', keys: { start: 'b', end: 'd' }, fromRevision: 3, prevKv: true, events: 3 },
@@ -445,7 +455,7 @@ const HISTORY: readonly Case[] = [
     steps: [
       [txn([], [put('b', '1'), put('a', '2'), txn([], [put('c', '3')])]), 'yes {put; put; yes {put}} @1'],
       [
-        { type: 'watch', keys: ALL, fromRevision: 1, prevKv: false, events: 3 },
+        { type: 'watch', keys: ALL_KEYS, fromRevision: 1, prevKv: false, events: 3 },
         'put b=1 c1m1v1, put a=2 c1m1v1, put c=3 c1m1v1',
       ],
     ],
@@ -453,9 +463,9 @@ const HISTORY: readonly Case[] = [
   {
     name: 'watch: from before what is kept',
     steps: [
-      ...FIVE,
+      ...PUT_FIVE_KEYS,
       [{ type: 'compact', revision: 4 }, 'compacted'],
-      [{ type: 'watch', keys: ALL, fromRevision: 2, prevKv: false, events: 1 }, '! COMPACTED'],
+      [{ type: 'watch', keys: ALL_KEYS, fromRevision: 2, prevKv: false, events: 1 }, '! COMPACTED'],
     ],
   },
 ];
@@ -480,10 +490,10 @@ const LEASES: readonly Case[] = [
       [{ type: 'grant', lease: 1n, ttlMs: 60_000 }, 'granted 60000 ms'],
       [put('a', '1', { lease: 1n }), 'put @1'],
       [txn([], [put('b', '2', { lease: 1n }), put('c', '3')]), 'yes {put; put} @2'],
-      [get(ALL), '[a=1 c1m1v1 L1, b=2 c2m2v1 L1, c=3 c2m2v1] of 3 @2'],
+      [get(ALL_KEYS), '[a=1 c1m1v1 L1, b=2 c2m2v1 L1, c=3 c2m2v1] of 3 @2'],
       [{ type: 'lease', lease: 1n }, '60000 ms a b'],
       [{ type: 'revoke', lease: 1n }, 'revoked'],
-      [get(ALL), '[c=3 c2m2v1] of 1 @3'],
+      [get(ALL_KEYS), '[c=3 c2m2v1] of 1 @3'],
     ],
   },
   {

@@ -16,7 +16,7 @@ import type { Door } from './door.ts';
 import { EtcdDoorClient } from './etcd_door.ts';
 import { grpcTransport, jsonTransport } from './etcd_transport.ts';
 import { natsFetch } from './nats_fetch.ts';
-import { type OneServer, startOneServer } from './one_server.ts';
+import { startTestServer, type TestServer } from './one_server.ts';
 import { RestDoorClient } from './rest_door.ts';
 import { StoreDoor } from './store_door.ts';
 
@@ -29,7 +29,7 @@ const LIMITS = {
 };
 const binaries = requireBinaries(['nats-server']);
 let nats: NatsServer | undefined;
-let one: OneServer;
+let one: TestServer;
 let runner: CaseRunner;
 let caller: NatsConnection | undefined;
 const doors: Door[] = [];
@@ -37,7 +37,7 @@ const doors: Door[] = [];
 test.before(async () => {
   nats = binaries && (await NatsServer.start(binaries['nats-server']));
   const servers = nats === undefined ? [] : [nats.address];
-  one = await startOneServer({ limits: LIMITS, nats: { servers: servers.join() } });
+  one = await startTestServer({ limits: LIMITS, nats: { servers: servers.join() } });
   const { tcp, etcd, server } = one;
   runner = new CaseRunner(() => server.service.status().revision);
   doors.push(

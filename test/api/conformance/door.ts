@@ -11,12 +11,12 @@ import type { KeySelection, RangeView } from '../../../src/client/types/store_ty
 import type { ErrorCode } from '../../../src/errors.ts';
 
 export type Relation = '=' | '!=' | '>' | '<';
-interface Where {
+interface CompareKeys {
   readonly key?: string;
   readonly end?: string;
   readonly prefix?: string;
 }
-export type DoorCompare = Where &
+export type DoorCompare = CompareKeys &
   (
     | { readonly value: string; readonly is?: Relation }
     | { readonly version: number; readonly is?: Relation }
@@ -54,7 +54,7 @@ export interface DoorTxn {
 }
 export type DoorOperation = DoorPut | DoorDelete | DoorRange | DoorTxn;
 
-export interface SeenEntry {
+export interface DoorEntry {
   readonly key: string;
   readonly value: string;
   readonly createRevision: number;
@@ -62,26 +62,26 @@ export interface SeenEntry {
   readonly version: number;
   readonly lease: bigint;
 }
-export type Seen =
-  | { readonly type: 'put'; readonly previous: SeenEntry | undefined }
-  | { readonly type: 'delete'; readonly deleted: number; readonly previous: readonly SeenEntry[] }
+export type DoorResult =
+  | { readonly type: 'put'; readonly previous: DoorEntry | undefined }
+  | { readonly type: 'delete'; readonly deleted: number; readonly previous: readonly DoorEntry[] }
   | {
       readonly type: 'range';
-      readonly entries: readonly SeenEntry[];
+      readonly entries: readonly DoorEntry[];
       readonly more: boolean;
       readonly count: number;
     }
-  | { readonly type: 'txn'; readonly succeeded: boolean; readonly results: readonly Seen[] };
-export interface Answer {
+  | { readonly type: 'txn'; readonly succeeded: boolean; readonly results: readonly DoorResult[] };
+export interface DoorResponse {
   /** The store's revision. */
   readonly revision: number;
-  readonly result: Seen;
+  readonly result: DoorResult;
 }
-export interface SeenEvent {
+export interface DoorEvent {
   readonly type: 'put' | 'delete';
   /** For a delete, the value is empty and the revisions and version describe the deletion. */
-  readonly entry: Omit<SeenEntry, 'lease'>;
-  readonly previous: SeenEntry | undefined;
+  readonly entry: Omit<DoorEntry, 'lease'>;
+  readonly previous: DoorEntry | undefined;
 }
 export interface DoorWatch {
   readonly keys: KeySelection;
@@ -95,8 +95,8 @@ export interface DoorWatch {
 export interface Door {
   readonly name: string;
   /** Returns the error code that this door reports for `code`. Some doors map several codes to one. */
-  shows(code: ErrorCode): ErrorCode;
-  run(operation: DoorOperation): Promise<Answer>;
+  reportedCode(code: ErrorCode): ErrorCode;
+  run(operation: DoorOperation): Promise<DoorResponse>;
   compact(revision: number): Promise<void>;
   /** Present if the door can manage quotas. Every door enforces them. */
   readonly quotas?: {
@@ -113,7 +113,7 @@ export interface Door {
   /** Renews a lease once. */
   keepAlive(id: bigint): Promise<void>;
   /** Returns the first `request.events` events. */
-  watch(request: DoorWatch): Promise<readonly SeenEvent[]>;
+  watch(request: DoorWatch): Promise<readonly DoorEvent[]>;
   close(): Promise<void>;
 }
 

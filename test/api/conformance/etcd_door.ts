@@ -41,21 +41,21 @@ import { type ErrorCode, KvError } from '../../../src/errors.ts';
 import { prefixEnd } from '../../../src/kv/model/keyspace.ts';
 import { bytes, text } from '../../bytes.ts';
 import {
-  type Answer,
   type Door,
   type DoorCompare,
   type DoorDelete,
+  type DoorEntry,
   DoorError,
+  type DoorEvent,
   type DoorOperation,
   type DoorPut,
   type DoorRange,
+  type DoorResponse,
+  type DoorResult,
   type DoorTxn,
   type DoorWatch,
-  type Seen,
-  type SeenEntry,
-  type SeenEvent,
 } from './door.ts';
-import { type EtcdMethod, EtcdRefusal, type EtcdTransport } from './etcd_transport.ts';
+import { type EtcdMethod, EtcdStatusError, type EtcdTransport } from './etcd_transport.ts';
 
 const NO_BYTES = new Uint8Array(0);
 
@@ -103,46 +103,48 @@ export class EtcdDoorClient implements Door {
     this.#transport = transport;
   }
 
-  shows(code: ErrorCode): ErrorCode {
+  reportedCode(code: ErrorCode): ErrorCode {
     const { code: status, message } = toGrpcError(new KvError(code, ''));
-    return named(status, message) ?? code;
+    return findErrorCode(status, message) ?? code;
   }
 
-  async run(operation: DoorOperation): Promise<Answer> {
+  async run(operation: DoorOperation): Promise<DoorResponse> {
     switch (operation.type) {
       case 'put': {
-        const { header, prev_kv } = await this.#one(PUT, putOf(operation));
-        return answer(header, putSeen(prev_kv));
+        const { header, prev_kv } = await this.#unaryCall(PUT, toPutRequest(operation));
+        return toResponse(header, toPutResult(prev_kv));
       }
       case 'delete': {
-        const response = await this.#one(DELETE, deleteOf(operation));
-        return answer(response.header, deleteSeen(response));
+        const response = await this.#unaryCall(DELETE, toDeleteRequest(operation));
+        return toResponse(response.header, toDeleteResult(response));
       }
       case 'range': {
-        const response = await this.#one(RANGE, rangeOf(operation));
-        return answer(response.header, rangeSeen(response));
+        const response = await this.#unaryCall(RANGE, toRangeRequest(operation));
+        return toResponse(response.header, toRangeResult(response));
       }
       case 'txn': {
-        const response = await this.#one(TXN, txnOf(operation));
-        return answer(response.header, txnSeen(response));
+        const response = await this.#unaryCall(TXN, toTxnRequest(operation));
+        return toResponse(response.header, toTxnResult(response));
       }
     }
   }
 
   async compact(revision: number): Promise<void> {
-    await this.#one(COMPACT, CompactionRequest.create({ revision }));
+    await this.#unaryCall(COMPACT, CompactionRequest.create({ revision }));
   }
 
   async grant(id: bigint, ttlMs: number): Promise<number> {
-    return (await this.#one(GRANT, LeaseGrantRequest.create({ ID: id, TTL: ttlMs / 1_000 }))).TTL * 1_000;
+    return (
+      (await this.#unaryCall(GRANT, LeaseGrantRequest.create({ ID: id, TTL: ttlMs / 1_000 }))).TTL * 1_000
+    );
   }
 
   async revoke(id: bigint): Promise<void> {
-    await this.#one(REVOKE, LeaseRevokeRequest.create({ ID: id }));
+    await this.#unaryCall(REVOKE, LeaseRevokeRequest.create({ ID: id }));
   }
 
   async lease(id: bigint): Promise<{ ttlMs: number; keys: string[] } | undefined> {
-    const { TTL, grantedTTL, keys } = await this.#one(
+    const { TTL, grantedTTL, keys } = await this.#unaryCall(
       TIME_TO_LIVE,
       LeaseTimeToLiveRequest.create({ ID: id, keys: true }),
     );
@@ -150,22 +152,22 @@ export class EtcdDoorClient implements Door {
   }
 
   async leases(): Promise<readonly bigint[]> {
-    return (await this.#one(LEASES, {})).leases.map(({ ID }) => ID);
+    return (await this.#unaryCall(LEASES, {})).leases.map(({ ID }) => ID);
   }
 
   async keepAlive(id: bigint): Promise<void> {
-    const { TTL } = await this.#one(KEEP_ALIVE, LeaseKeepAliveRequest.create({ ID: id }));
+    const { TTL } = await this.#unaryCall(KEEP_ALIVE, LeaseKeepAliveRequest.create({ ID: id }));
     if (TTL === 0) throw new DoorError('LEASE_NOT_FOUND', 'the keep-alive found no lease');
   }
 
-  async watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly SeenEvent[]> {
+  async watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly DoorEvent[]> {
     const create_request = WatchCreateRequest.create({
       ...bounds(keys),
       start_revision: fromRevision,
       prev_kv: prevKv,
     });
-    const taken: SeenEvent[] = [];
-    for await (const response of this.#calls(WATCH, WatchRequest.create({ create_request }))) {
+    const taken: DoorEvent[] = [];
+    for await (const response of this.#streamCall(WATCH, WatchRequest.create({ create_request }))) {
       if (response.compact_revision > 0) throw new DoorError('COMPACTED', 'the watch was cancelled');
       if (response.canceled) throw new DoorError('INTERNAL', response.cancel_reason);
       for (const { type, kv, prev_kv } of response.events) {
@@ -182,16 +184,19 @@ export class EtcdDoorClient implements Door {
     return this.#transport.close();
   }
 
-  async #one<Q extends object, R extends object>(method: EtcdMethod<Q, R>, request: Q): Promise<R> {
-    for await (const response of this.#calls(method, request)) return response;
+  async #unaryCall<Q extends object, R extends object>(method: EtcdMethod<Q, R>, request: Q): Promise<R> {
+    for await (const response of this.#streamCall(method, request)) return response;
     throw new Error(`${method.path} gave no answer`);
   }
 
-  async *#calls<Q extends object, R extends object>(method: EtcdMethod<Q, R>, request: Q): AsyncGenerator<R> {
+  async *#streamCall<Q extends object, R extends object>(
+    method: EtcdMethod<Q, R>,
+    request: Q,
+  ): AsyncGenerator<R> {
     try {
       yield* this.#transport.call(method, request);
     } catch (error) {
-      const code = error instanceof EtcdRefusal ? codeOf(error) : undefined;
+      const code = error instanceof EtcdStatusError ? codeOf(error) : undefined;
       if (code === undefined || !(error instanceof Error)) throw error;
       throw new DoorError(code, error.message);
     }
@@ -199,15 +204,15 @@ export class EtcdDoorClient implements Door {
 }
 
 /** Returns the first error code that maps to exactly this gRPC status and etcd message. */
-function named(status: number, message: string): ErrorCode | undefined {
+function findErrorCode(status: number, message: string): ErrorCode | undefined {
   return CODES.find((code) => {
     const known = toGrpcError(new KvError(code, ''));
     return known.code === status && known.message === message;
   });
 }
 
-function codeOf({ status, message }: EtcdRefusal): ErrorCode | undefined {
-  const code = named(status, message);
+function codeOf({ status, message }: EtcdStatusError): ErrorCode | undefined {
+  const code = findErrorCode(status, message);
   if (code !== undefined) return code;
   if (/^etcdserver: transactions may nest/.test(message)) return 'TXN_TOO_DEEP';
   if (/^etcdserver: the quota of /.test(message)) return 'QUOTA_EXCEEDED';
@@ -228,7 +233,7 @@ function bounds(keys: KeySelection): { key: Uint8Array; range_end: Uint8Array } 
   return { key: bytes(String(start)), range_end: bytes(String(end)) };
 }
 
-function putOf({ key, value, lease, ignoreLease, prevKv }: DoorPut): PutRequest {
+function toPutRequest({ key, value, lease, ignoreLease, prevKv }: DoorPut): PutRequest {
   return PutRequest.create({
     key: bytes(key),
     value: bytes(value ?? ''),
@@ -239,11 +244,11 @@ function putOf({ key, value, lease, ignoreLease, prevKv }: DoorPut): PutRequest 
   });
 }
 
-function deleteOf({ keys, prevKv }: DoorDelete): DeleteRangeRequest {
+function toDeleteRequest({ keys, prevKv }: DoorDelete): DeleteRangeRequest {
   return DeleteRangeRequest.create({ ...bounds(keys), prev_kv: prevKv ?? false });
 }
 
-function rangeOf({ keys, view = {}, revision, level }: DoorRange): RangeRequest {
+function toRangeRequest({ keys, view = {}, revision, level }: DoorRange): RangeRequest {
   const sort = view.sortTarget !== undefined || view.sortOrder !== undefined;
   return RangeRequest.create({
     ...bounds(keys),
@@ -261,7 +266,7 @@ function rangeOf({ keys, view = {}, revision, level }: DoorRange): RangeRequest 
   });
 }
 
-function txnOf({ compare, then, else: otherwise }: DoorTxn): TxnRequest {
+function toTxnRequest({ compare, then, else: otherwise }: DoorTxn): TxnRequest {
   return {
     compare: compare.map(compareOf),
     success: then.map(operationOf),
@@ -272,13 +277,13 @@ function txnOf({ compare, then, else: otherwise }: DoorTxn): TxnRequest {
 function operationOf(operation: DoorOperation): RequestOp {
   switch (operation.type) {
     case 'put':
-      return RequestOpMessage.create({ request_put: putOf(operation) });
+      return RequestOpMessage.create({ request_put: toPutRequest(operation) });
     case 'delete':
-      return RequestOpMessage.create({ request_delete_range: deleteOf(operation) });
+      return RequestOpMessage.create({ request_delete_range: toDeleteRequest(operation) });
     case 'range':
-      return RequestOpMessage.create({ request_range: rangeOf(operation) });
+      return RequestOpMessage.create({ request_range: toRangeRequest(operation) });
     case 'txn':
-      return RequestOpMessage.create({ request_txn: txnOf(operation) });
+      return RequestOpMessage.create({ request_txn: toTxnRequest(operation) });
   }
 }
 
@@ -296,37 +301,37 @@ function compareOf(compare: DoorCompare): Compare {
   return CompareMessage.create({ ...message, target: 4, lease: compare.lease });
 }
 
-function answer(header: ResponseHeader | undefined, result: Seen): Answer {
+function toResponse(header: ResponseHeader | undefined, result: DoorResult): DoorResponse {
   if (header === undefined) throw new Error('an answer without a header');
   return { revision: header.revision, result };
 }
 
-function putSeen(previous: KeyValue | undefined): Seen {
+function toPutResult(previous: KeyValue | undefined): DoorResult {
   return { type: 'put', previous: previous && entryOf(previous) };
 }
 
-function deleteSeen({ deleted, prev_kvs }: DeleteRangeResponse): Seen {
+function toDeleteResult({ deleted, prev_kvs }: DeleteRangeResponse): DoorResult {
   return { type: 'delete', deleted, previous: prev_kvs.map(entryOf) };
 }
 
-function rangeSeen({ kvs, more, count }: RangeResponse): Seen {
+function toRangeResult({ kvs, more, count }: RangeResponse): DoorResult {
   return { type: 'range', entries: kvs.map(entryOf), more, count };
 }
 
-function txnSeen({ succeeded, responses }: TxnResponse): Seen {
-  return { type: 'txn', succeeded, results: responses.map(responseSeen) };
+function toTxnResult({ succeeded, responses }: TxnResponse): DoorResult {
+  return { type: 'txn', succeeded, results: responses.map(toResult) };
 }
 
-function responseSeen(response: ResponseOp): Seen {
+function toResult(response: ResponseOp): DoorResult {
   const { response_put, response_range, response_delete_range, response_txn } = response;
-  if (response_put !== undefined) return putSeen(response_put.prev_kv);
-  if (response_range !== undefined) return rangeSeen(response_range);
-  if (response_delete_range !== undefined) return deleteSeen(response_delete_range);
-  if (response_txn !== undefined) return txnSeen(response_txn);
+  if (response_put !== undefined) return toPutResult(response_put.prev_kv);
+  if (response_range !== undefined) return toRangeResult(response_range);
+  if (response_delete_range !== undefined) return toDeleteResult(response_delete_range);
+  if (response_txn !== undefined) return toTxnResult(response_txn);
   throw new Error('an empty response');
 }
 
-function entryOf(kv: KeyValue): SeenEntry {
+function entryOf(kv: KeyValue): DoorEntry {
   return {
     key: text(kv.key),
     value: text(kv.value),

@@ -7,7 +7,7 @@ import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 
 /** An error response with its gRPC status and etcd message. */
-export class EtcdRefusal extends Error {
+export class EtcdStatusError extends Error {
   readonly status: number;
 
   constructor(status: number, message: string) {
@@ -26,7 +26,7 @@ export interface EtcdTransport {
   readonly name: string;
   /**
    * Sends one request and yields the responses until the caller stops iterating.
-   * @throws EtcdRefusal
+   * @throws EtcdStatusError
    */
   call<Q extends object, R extends object>(method: EtcdMethod<Q, R>, request: Q): AsyncIterable<R>;
   close(): Promise<void>;
@@ -52,7 +52,7 @@ export function grpcTransport(address: string, token?: string): EtcdTransport {
       stream.on('response', (headers) => {
         if (headers['grpc-status'] !== undefined) trailers = headers;
       });
-      stream.write(framed(method.request, request));
+      stream.write(encodeFrame(method.request, request));
       if (!method.path.endsWith('/Watch')) stream.end();
       let rest: Buffer = Buffer.alloc(0);
       try {
@@ -70,13 +70,14 @@ export function grpcTransport(address: string, token?: string): EtcdTransport {
         stream.close();
       }
       const status = Number(trailers['grpc-status']);
-      if (status !== 0) throw new EtcdRefusal(status, decodeURIComponent(String(trailers['grpc-message'])));
+      if (status !== 0)
+        throw new EtcdStatusError(status, decodeURIComponent(String(trailers['grpc-message'])));
     },
     close: () => new Promise((resolve) => session.close(() => resolve())),
   };
 }
 
-function framed<Q extends object>(type: MessageType<Q>, message: Q): Buffer {
+function encodeFrame<Q extends object>(type: MessageType<Q>, message: Q): Buffer {
   const out = new ByteOutput();
   type.encode(out, message);
   const frame = Buffer.alloc(5 + out.length);
@@ -101,10 +102,10 @@ export function jsonTransport(address: string, token?: string): EtcdTransport {
           for (let end = text.indexOf('\n'); end >= 0; end = text.indexOf('\n')) {
             const line = text.slice(0, end);
             text = text.slice(end + 1);
-            yield answerOf(method, response.statusCode, line);
+            yield parseResponse(method, response.statusCode, line);
           }
         }
-        if (text !== '') yield answerOf(method, response.statusCode, text);
+        if (text !== '') yield parseResponse(method, response.statusCode, text);
       } finally {
         stop();
       }
@@ -129,7 +130,7 @@ function post(
   });
 }
 
-function answerOf<R extends object>(
+function parseResponse<R extends object>(
   { response }: EtcdMethod<object, R> | { readonly response: MessageType<R> },
   status: number | undefined,
   line: string,
@@ -140,8 +141,8 @@ function answerOf<R extends object>(
     message?: string;
     error?: { message?: string; grpc_code?: number };
   } = JSON.parse(line);
-  if (status !== 200) throw new EtcdRefusal(parsed.code ?? -1, parsed.message ?? line);
+  if (status !== 200) throw new EtcdStatusError(parsed.code ?? -1, parsed.message ?? line);
   if (typeof parsed.error === 'object')
-    throw new EtcdRefusal(parsed.error.grpc_code ?? -1, parsed.error.message ?? line);
+    throw new EtcdStatusError(parsed.error.grpc_code ?? -1, parsed.error.message ?? line);
   return response.typed(fromJson(response, parsed.result ?? parsed));
 }

@@ -12,8 +12,8 @@ export type Fetch = (
   init: { readonly method: string; readonly headers: Record<string, string>; readonly body?: string },
 ) => Promise<Response>;
 
-const TABLE = new RouteTable([...ROUTE_BY_CALL.values()]);
-const NAMES = new Map([...ROUTE_BY_CALL].map(([name, route]) => [route, name]));
+const ROUTE_TABLE = new RouteTable([...ROUTE_BY_CALL.values()]);
+const CALL_BY_ROUTE = new Map([...ROUTE_BY_CALL].map(([name, route]) => [route, name]));
 
 export function natsFetch(connection: NatsConnection): Fetch {
   const { call } = subjectsOf('main');
@@ -29,11 +29,11 @@ export function natsFetch(connection: NatsConnection): Fetch {
       const first: Msg = (await messages.next()).value;
       return first.reply ? new Response(eventStream(first, messages)) : responseOf(first);
     }
-    const { route, path } = TABLE.find(method, pathname);
+    const { route, path } = ROUTE_TABLE.find(method, pathname);
     const fields = { ...query, ...Object.fromEntries(path), ...(route.bytes && { value: body }) };
     const payload = route.body === undefined ? JSON.stringify(fields) : body;
     return responseOf(
-      await connection.request(call(NAMES.get(route)!), payload, { timeout: 10_000, headers: json }),
+      await connection.request(call(CALL_BY_ROUTE.get(route)!), payload, { timeout: 10_000, headers: json }),
     );
   };
 }

@@ -10,7 +10,7 @@ import { type Logger, silentLogger } from '../../../src/observability/logger.ts'
 import { realPorts } from '../../../src/real_ports.ts';
 import { type Server, startServer } from '../../../src/server.ts';
 
-export interface OneServer {
+export interface TestServer {
   readonly server: Server;
   /** HOST:PORT of each door. */
   readonly tcp: string;
@@ -20,10 +20,10 @@ export interface OneServer {
   stop(): Promise<void>;
 }
 
-export async function startOneServer(
+export async function startTestServer(
   config: ConfigInput = {},
   logger: Logger = silentLogger,
-): Promise<OneServer> {
+): Promise<TestServer> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-doors-'));
   const door = {
     clientListen: '127.0.0.1:0',

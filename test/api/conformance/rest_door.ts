@@ -6,19 +6,19 @@ import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/errors.ts';
 import { leaseText } from '../../../src/wire/commands/lease_codec.ts';
 import {
-  type Answer,
   type Door,
   type DoorCompare,
   type DoorDelete,
+  type DoorEntry,
   DoorError,
+  type DoorEvent,
   type DoorOperation,
   type DoorPut,
   type DoorRange,
+  type DoorResponse,
+  type DoorResult,
   type DoorTxn,
   type DoorWatch,
-  type Seen,
-  type SeenEntry,
-  type SeenEvent,
 } from './door.ts';
 import type { Fetch } from './nats_fetch.ts';
 
@@ -46,7 +46,7 @@ interface Changes {
 }
 type Query = Readonly<Record<string, string | number | boolean | undefined>>;
 
-const JSON_ACCEPTED = { accept: 'application/json' };
+const JSON_HEADERS = { accept: 'application/json' };
 
 export class RestDoorClient implements Door {
   readonly name: string;
@@ -60,11 +60,11 @@ export class RestDoorClient implements Door {
     this.#fetch = ask;
   }
 
-  shows(code: ErrorCode): ErrorCode {
+  reportedCode(code: ErrorCode): ErrorCode {
     return code;
   }
 
-  async run(operation: DoorOperation): Promise<Answer> {
+  async run(operation: DoorOperation): Promise<DoorResponse> {
     switch (operation.type) {
       case 'put': {
         const { key, value, lease, prevKv, ignoreLease } = operation;
@@ -76,7 +76,7 @@ export class RestDoorClient implements Door {
       case 'delete': {
         const { key } = operation.keys;
         if (key === undefined || operation.prevKv) break;
-        const response = await this.#ask('DELETE', 'kv', { key: String(key) });
+        const response = await this.#request('DELETE', 'kv', { key: String(key) });
         const deleted = response.status === 404 ? 0 : 1;
         return {
           revision: revisionOf(response, await response.json()),
@@ -92,11 +92,11 @@ export class RestDoorClient implements Door {
       }
       case 'txn': {
         const { revision, ...result } = await this.#txn(txnOf(operation));
-        return { revision, result: seen({ type: 'txn', ...result }) };
+        return { revision, result: toResult({ type: 'txn', ...result }) };
       }
     }
     const { revision, results } = await this.#txn({ then: [operationOf(operation)] });
-    return { revision, result: seen(results[0]!) };
+    return { revision, result: toResult(results[0]!) };
   }
 
   async compact(revision: number): Promise<void> {
@@ -121,7 +121,7 @@ export class RestDoorClient implements Door {
   }
 
   async lease(id: bigint): Promise<{ ttlMs: number; keys: string[] } | undefined> {
-    const response = await this.#ask('GET', `leases/${leaseText(id)}`);
+    const response = await this.#request('GET', `leases/${leaseText(id)}`);
     if (response.status === 404) return undefined;
     const { ttlMs, keys } = (await response.json()) as { ttlMs: number; keys: { key: string }[] };
     return { ttlMs, keys: keys.map(({ key }) => key) };
@@ -136,13 +136,13 @@ export class RestDoorClient implements Door {
     await this.#json('POST', `leases/${leaseText(id)}/keep-alive`);
   }
 
-  async watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly SeenEvent[]> {
-    const response = await this.#ask('GET', 'watch', {
-      ...textsOf(keys),
+  async watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly DoorEvent[]> {
+    const response = await this.#request('GET', 'watch', {
+      ...keysToQuery(keys),
       from: fromRevision,
       previous: prevKv,
     });
-    const taken: SeenEvent[] = [];
+    const taken: DoorEvent[] = [];
     let text = '';
     for await (const part of response.body!.pipeThrough(new TextDecoderStream())) {
       text += part;
@@ -157,8 +157,8 @@ export class RestDoorClient implements Door {
 
   async close(): Promise<void> {}
 
-  async #get(key: string, query: Query): Promise<Answer> {
-    const response = await this.#ask('GET', 'kv', { key, ...query });
+  async #get(key: string, query: Query): Promise<DoorResponse> {
+    const response = await this.#request('GET', 'kv', { key, ...query });
     const body = await response.json();
     const entries = response.status === 404 ? [] : [entryOf(body as Entry)];
     return {
@@ -168,11 +168,11 @@ export class RestDoorClient implements Door {
   }
 
   /** Reads all pages of a range. */
-  async #list(keys: KeySelection, query: Query): Promise<Answer> {
-    const entries: SeenEntry[] = [];
+  async #list(keys: KeySelection, query: Query): Promise<DoorResponse> {
+    const entries: DoorEntry[] = [];
     for (let cursor: string | undefined; ; ) {
       const page = await this.#json<{ revision: number; entries: Entry[]; cursor?: string }>('GET', 'kv', {
-        ...textsOf(keys),
+        ...keysToQuery(keys),
         ...query,
         cursor,
       });
@@ -191,28 +191,28 @@ export class RestDoorClient implements Door {
   }
 
   async #json<T>(method: string, path: string, query: Query = {}, body?: string): Promise<T> {
-    const response = await this.#ask(method, path, query, body);
+    const response = await this.#request(method, path, query, body);
     const answer = await response.json();
-    if (response.status === 404) throw refusalIn(answer);
+    if (response.status === 404) throw toDoorError(answer);
     return answer as T;
   }
 
   /** @throws DoorError for any error status except 404. */
-  async #ask(method: string, path: string, query: Query = {}, body?: string): Promise<Response> {
+  async #request(method: string, path: string, query: Query = {}, body?: string): Promise<Response> {
     const search = new URLSearchParams();
     for (const [name, value] of Object.entries(query))
       if (value !== undefined) search.set(name, String(value));
     const response = await this.#fetch(`http://${this.#address}/v1/${path}?${search}`, {
       method,
-      headers: JSON_ACCEPTED,
+      headers: JSON_HEADERS,
       ...(body === undefined ? {} : { body }),
     });
     if (response.ok || response.status === 404) return response;
-    throw refusalIn(await response.json());
+    throw toDoorError(await response.json());
   }
 }
 
-function refusalIn(problem: unknown): DoorError {
+function toDoorError(problem: unknown): DoorError {
   const { code, detail } = problem as { code: ErrorCode; detail: string };
   return new DoorError(code, detail);
 }
@@ -225,12 +225,12 @@ function revisionOf(response: Response, body: unknown): number {
 
 const leaseOf = (text: string | undefined): bigint => (text === undefined ? 0n : BigInt(`0x${text}`));
 
-function textsOf({ key, prefix, start, end }: KeySelection): Query {
+function keysToQuery({ key, prefix, start, end }: KeySelection): Query {
   const text = (given: unknown): string | undefined => (given === undefined ? undefined : String(given));
   return { key: text(key), prefix: text(prefix), start: text(start), end: text(end) };
 }
 
-function eventsOf(message: string): SeenEvent[] {
+function eventsOf(message: string): DoorEvent[] {
   const data = /^data: (.*)$/m.exec(message)?.[1];
   if (data === undefined) return [];
   const { revision, events } = JSON.parse(data) as Changes;
@@ -281,7 +281,7 @@ function rangeOf({ keys, view, revision }: DoorRange): object {
   return { type: 'range', ...keys, ...view, counted: true, revision };
 }
 
-function seen(result: Result): Seen {
+function toResult(result: Result): DoorResult {
   switch (result.type) {
     case 'put':
       return { type: 'put', previous: result.previous && entryOf(result.previous) };
@@ -290,10 +290,10 @@ function seen(result: Result): Seen {
     case 'range':
       return { ...result, entries: result.entries.map(entryOf) };
     case 'txn':
-      return { ...result, results: result.results.map(seen) };
+      return { ...result, results: result.results.map(toResult) };
   }
 }
 
-function entryOf({ lease, value = '', key, createRevision, modRevision, version }: Entry): SeenEntry {
+function entryOf({ lease, value = '', key, createRevision, modRevision, version }: Entry): DoorEntry {
   return { key, value, createRevision, modRevision, version, lease: leaseOf(lease) };
 }

@@ -8,15 +8,15 @@ import type {
 } from '../../../src/client/types/store_types.ts';
 import { type ErrorCode, KvError } from '../../../src/errors.ts';
 import {
-  type Answer,
   type Door,
   type DoorCompare,
+  type DoorEntry,
   DoorError,
+  type DoorEvent,
   type DoorOperation,
+  type DoorResponse,
+  type DoorResult,
   type DoorWatch,
-  type Seen,
-  type SeenEntry,
-  type SeenEvent,
 } from './door.ts';
 
 const decoder = new TextDecoder();
@@ -31,16 +31,16 @@ export class StoreDoor implements Door {
     this.#store = store;
   }
 
-  shows(code: ErrorCode): ErrorCode {
+  reportedCode(code: ErrorCode): ErrorCode {
     return code;
   }
 
-  run(operation: DoorOperation): Promise<Answer> {
-    return told(this.#run(operation));
+  run(operation: DoorOperation): Promise<DoorResponse> {
+    return withDoorErrors(this.#run(operation));
   }
 
   /** Uses the dedicated store method if one exists, otherwise a single-operation transaction. */
-  async #run(operation: DoorOperation): Promise<Answer> {
+  async #run(operation: DoorOperation): Promise<DoorResponse> {
     const store = this.#store;
     switch (operation.type) {
       case 'put': {
@@ -71,43 +71,44 @@ export class StoreDoor implements Door {
   }
 
   async compact(revision: number): Promise<void> {
-    await told(this.#store.upkeep.compact(revision));
+    await withDoorErrors(this.#store.upkeep.compact(revision));
   }
 
   readonly quotas: NonNullable<Door['quotas']> = {
-    set: async (prefix, settings) => void (await told(this.#store.upkeep.setQuota(prefix, settings))),
-    remove: async (prefix) => void (await told(this.#store.upkeep.removeQuota(prefix))),
+    set: async (prefix, settings) =>
+      void (await withDoorErrors(this.#store.upkeep.setQuota(prefix, settings))),
+    remove: async (prefix) => void (await withDoorErrors(this.#store.upkeep.removeQuota(prefix))),
     list: async () => {
-      const quotas = await told(this.#store.upkeep.quotas());
+      const quotas = await withDoorErrors(this.#store.upkeep.quotas());
       return quotas.map((quota) => ({ ...quota, prefix: text(quota.prefix) }));
     },
   };
 
   async grant(id: bigint, ttlMs: number): Promise<number> {
-    return (await told(this.#store.leases.grant({ id, ttlMs }))).ttlMs;
+    return (await withDoorErrors(this.#store.leases.grant({ id, ttlMs }))).ttlMs;
   }
 
   revoke(id: bigint): Promise<void> {
-    return told(this.#store.leases.revoke(id));
+    return withDoorErrors(this.#store.leases.revoke(id));
   }
 
   async lease(id: bigint): Promise<{ ttlMs: number; keys: string[] } | undefined> {
-    const times = await told(this.#store.leases.timeToLive(id, { keys: true }));
+    const times = await withDoorErrors(this.#store.leases.timeToLive(id, { keys: true }));
     return times && { ttlMs: times.ttlMs, keys: times.keys.map(text) };
   }
 
   leases(): Promise<readonly bigint[]> {
-    return told(this.#store.leases.list());
+    return withDoorErrors(this.#store.leases.list());
   }
 
   async keepAlive(id: bigint): Promise<void> {
-    const kept = await told(this.#store.leases.keepAlive(id));
+    const kept = await withDoorErrors(this.#store.leases.keepAlive(id));
     kept.close();
   }
 
-  watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly SeenEvent[]> {
-    const take = async (): Promise<SeenEvent[]> => {
-      const taken: SeenEvent[] = [];
+  watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly DoorEvent[]> {
+    const take = async (): Promise<DoorEvent[]> => {
+      const taken: DoorEvent[] = [];
       for await (const event of this.#store.watch({ ...keys, fromRevision, prevKv })) {
         const { type, key, value, createRevision, revision, version, previous } = event;
         const entry = { key: text(key), value: text(value), createRevision, modRevision: revision, version };
@@ -116,7 +117,7 @@ export class StoreDoor implements Door {
       }
       return taken;
     };
-    return told(take());
+    return withDoorErrors(take());
   }
 
   async close(): Promise<void> {
@@ -124,7 +125,7 @@ export class StoreDoor implements Door {
   }
 }
 
-async function told<T>(promise: Promise<T>): Promise<T> {
+async function withDoorErrors<T>(promise: Promise<T>): Promise<T> {
   try {
     return await promise;
   } catch (error) {
@@ -165,7 +166,7 @@ function operationOf(operation: DoorOperation): TxnOperation {
   }
 }
 
-function resultOf(result: TxnOperationResult): Seen {
+function resultOf(result: TxnOperationResult): DoorResult {
   switch (result.type) {
     case 'put':
       return { type: 'put', previous: result.previous && entryOf(result.previous) };
@@ -180,7 +181,7 @@ function resultOf(result: TxnOperationResult): Seen {
   }
 }
 
-function entryOf(entry: KeyEntry<Uint8Array | undefined>): SeenEntry {
+function entryOf(entry: KeyEntry<Uint8Array | undefined>): DoorEntry {
   const { key, value, createRevision, modRevision, version, lease } = entry;
   return { key: text(key), value: text(value), createRevision, modRevision, version, lease: lease ?? 0n };
 }

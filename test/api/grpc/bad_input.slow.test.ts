@@ -15,8 +15,8 @@ import {
 import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/grpc/messages/watch.ts';
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
-import { type Running, startKvorum } from '../../differential/servers.ts';
-import { endAll } from '../../end_to_end/processes.ts';
+import { type RunningServer, startKvorum } from '../../differential/servers.ts';
+import { killAll } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
 
@@ -24,10 +24,10 @@ const PUT = '/etcdserverpb.KV/Put';
 const RANGE = '/etcdserverpb.KV/Range';
 const TXN = '/etcdserverpb.KV/Txn';
 const WATCH = '/etcdserverpb.Watch/Watch';
-const same = (bytes: Buffer): Buffer => bytes;
+const passThrough = (bytes: Buffer): Buffer => bytes;
 const key = Buffer.from('k');
 
-let node: Running;
+let node: RunningServer;
 let client: Client;
 
 function encoded<T extends object>(type: MessageType<T>, message: Partial<T>): Buffer {
@@ -37,9 +37,9 @@ function encoded<T extends object>(type: MessageType<T>, message: Partial<T>): B
 }
 
 /** Makes a unary call and returns its status code and message. The message is empty for `OK`. */
-function ask(path: string, bytes: Buffer): Promise<[code: number, text: string]> {
+function unaryCall(path: string, bytes: Buffer): Promise<[code: number, text: string]> {
   return new Promise((resolve) => {
-    client.makeUnaryRequest(path, same, same, bytes, (error: ServiceError | null) => {
+    client.makeUnaryRequest(path, passThrough, passThrough, bytes, (error: ServiceError | null) => {
       resolve(error === null ? [status.OK, ''] : [error.code, error.details]);
     });
   });
@@ -52,8 +52,8 @@ function nestedTxn(depth: number): Buffer {
   return encoded(TxnRequest, txn);
 }
 
-async function servesOthers(): Promise<void> {
-  assert.equal(await ask(PUT, encoded(PutRequest, { key, value: key })), [status.OK, '']);
+async function assertStillServing(): Promise<void> {
+  assert.equal(await unaryCall(PUT, encoded(PutRequest, { key, value: key })), [status.OK, '']);
 }
 
 test.before(async () => {
@@ -70,54 +70,54 @@ test('malformed messages, wrong types, nesting without end', async () => {
     ['a number where bytes belong', Buffer.from([0x08, 1])],
     ['a group', Buffer.from([0x0b, 0x0c])],
   ] as const) {
-    const [code, text] = await ask(PUT, bytes);
+    const [code, text] = await unaryCall(PUT, bytes);
     assert.is(code, status.INTERNAL, what);
     assert.match(text, 'error unmarshalling request', what);
   }
-  assert.equal(await ask(TXN, nestedTxn(3)), [status.OK, '']);
-  assert.is((await ask(TXN, nestedTxn(20)))[0], status.INVALID_ARGUMENT);
-  assert.is((await ask(TXN, nestedTxn(200)))[0], status.INTERNAL);
-  await servesOthers();
+  assert.equal(await unaryCall(TXN, nestedTxn(3)), [status.OK, '']);
+  assert.is((await unaryCall(TXN, nestedTxn(20)))[0], status.INVALID_ARGUMENT);
+  assert.is((await unaryCall(TXN, nestedTxn(200)))[0], status.INTERNAL);
+  await assertStillServing();
 });
 
 test('values of enumerations that do not exist', async () => {
   const sort = 'etcdserver: invalid sort option';
-  assert.equal(await ask(RANGE, encoded(RangeRequest, { key, sort_order: 9 })), [
+  assert.equal(await unaryCall(RANGE, encoded(RangeRequest, { key, sort_order: 9 })), [
     status.INVALID_ARGUMENT,
     sort,
   ]);
-  assert.equal(await ask(RANGE, encoded(RangeRequest, { key, sort_target: -1 })), [
+  assert.equal(await unaryCall(RANGE, encoded(RangeRequest, { key, sort_target: -1 })), [
     status.INVALID_ARGUMENT,
     sort,
   ]);
   for (const wrong of [{ target: 9 }, { result: 9 }, { target: -3 }]) {
     const compare = [Compare.create({ key, ...wrong })];
-    assert.is((await ask(TXN, encoded(TxnRequest, { compare })))[0], status.INVALID_ARGUMENT);
+    assert.is((await unaryCall(TXN, encoded(TxnRequest, { compare })))[0], status.INVALID_ARGUMENT);
   }
   const alarm = encoded(AlarmRequest, { action: 7 });
-  assert.is((await ask('/etcdserverpb.Maintenance/Alarm', alarm))[0], status.INVALID_ARGUMENT);
-  await servesOthers();
+  assert.is((await unaryCall('/etcdserverpb.Maintenance/Alarm', alarm))[0], status.INVALID_ARGUMENT);
+  await assertStillServing();
 });
 
 test('messages, keys and transactions that are too large', async () => {
   const message = encoded(PutRequest, { key, value: Buffer.alloc(32 * 1024 * 1024) });
-  assert.is((await ask(PUT, message))[0], status.RESOURCE_EXHAUSTED);
+  assert.is((await unaryCall(PUT, message))[0], status.RESOURCE_EXHAUSTED);
   const tooLarge = [status.INVALID_ARGUMENT, 'etcdserver: request is too large'];
-  assert.equal(await ask(PUT, encoded(PutRequest, { key: Buffer.alloc(70_000) })), tooLarge);
-  assert.equal(await ask(PUT, encoded(PutRequest, { key, value: Buffer.alloc(9_000_000) })), tooLarge);
+  assert.equal(await unaryCall(PUT, encoded(PutRequest, { key: Buffer.alloc(70_000) })), tooLarge);
+  assert.equal(await unaryCall(PUT, encoded(PutRequest, { key, value: Buffer.alloc(9_000_000) })), tooLarge);
   const success = Array.from({ length: 101 }, (_, i) =>
     RequestOp.create({ request_put: PutRequest.create({ key: Buffer.from(`k${i}`) }) }),
   );
-  assert.equal(await ask(TXN, encoded(TxnRequest, { success })), [
+  assert.equal(await unaryCall(TXN, encoded(TxnRequest, { success })), [
     status.INVALID_ARGUMENT,
     'etcdserver: too many operations in txn request',
   ]);
-  await servesOthers();
+  await assertStillServing();
 });
 
 test('a watcher that does not read holds nobody up, and loses nothing', async () => {
   const events = 600;
-  const watch = client.makeBidiStreamRequest(WATCH, same, same);
+  const watch = client.makeBidiStreamRequest(WATCH, passThrough, passThrough);
   watch.on('error', () => undefined);
   const create_request = WatchCreateRequest.create({ key: Buffer.from('slow'), prev_kv: false });
   watch.write(encoded(WatchRequest, { create_request }));
@@ -127,7 +127,10 @@ test('a watcher that does not read holds nobody up, and loses nothing', async ()
   watch.pause();
   const value = Buffer.alloc(64 * 1024, 7);
   for (let i = 0; i < events; i++) {
-    assert.equal(await ask(PUT, encoded(PutRequest, { key: Buffer.from('slow'), value })), [status.OK, '']);
+    assert.equal(await unaryCall(PUT, encoded(PutRequest, { key: Buffer.from('slow'), value })), [
+      status.OK,
+      '',
+    ]);
   }
   watch.resume();
   const seen = () => parts.flatMap((part) => WatchResponse.decode(part).events.map(({ kv }) => kv!.version));
@@ -142,7 +145,7 @@ test('a watcher that does not read holds nobody up, and loses nothing', async ()
 test.after(async () => {
   client.close();
   await node.stop();
-  await endAll();
+  await killAll();
 });
 
 test.run();

@@ -8,8 +8,8 @@ import { Etcd3, EtcdLockFailedError } from 'etcd3';
 import * as assert from 'uvu/assert';
 import { base64 } from '../../bytes.ts';
 import {
-  endAllWithin,
-  endWithTest,
+  killAllWithGrace,
+  killOnExit,
   type LocalCluster,
   localBasePort,
   signal,
@@ -27,7 +27,7 @@ const clients: Etcd3[] = [];
  * release.
  */
 const TTL_SECONDS = 10;
-const CURL = ['--silent', '--show-error', '--max-time', '20'];
+const CURL_FLAGS = ['--silent', '--show-error', '--max-time', '20'];
 
 function connect(...nodes: number[]): Etcd3 {
   const client = new Etcd3({ hosts: nodes.map((node) => `http://${cluster.endpoints[node]}`) });
@@ -35,9 +35,9 @@ function connect(...nodes: number[]): Etcd3 {
   return client;
 }
 
-const plain = (text: string): string => Buffer.from(text, 'base64').toString();
+const fromBase64 = (text: string): string => Buffer.from(text, 'base64').toString();
 
-interface Curled {
+interface CurlResponse {
   readonly [name: string]: unknown;
   readonly header?: { readonly revision: string };
   readonly kvs?: readonly { readonly key: string; readonly value: string }[];
@@ -45,12 +45,17 @@ interface Curled {
   readonly code?: number;
 }
 
-function curl(path: string, body: object | undefined, headers: readonly string[] = [], node = 0): Curled {
+function curl(
+  path: string,
+  body: object | undefined,
+  headers: readonly string[] = [],
+  node = 0,
+): CurlResponse {
   const data = body === undefined ? [] : ['--data', JSON.stringify(body)];
   const more = headers.flatMap((header) => ['--header', header]);
   const { status, stdout, stderr } = spawnSync(
     'curl',
-    [...CURL, ...data, ...more, `http://${cluster.endpoints[node]}${path}`],
+    [...CURL_FLAGS, ...data, ...more, `http://${cluster.endpoints[node]}${path}`],
     { encoding: 'utf8' },
   );
   assert.is(status, 0, `curl ${path}: ${stderr}`);
@@ -114,7 +119,7 @@ test('curl: the JSON gateway, with bytes as base64 and numbers as texts', async 
   const put = curl('/v3/kv/put', { key: base64('json'), value: base64('1') });
   assert.match(put.header!.revision, /^\d+$/);
   const [kv] = curl('/v3/kv/range', { key: base64('json') }, [], 1).kvs!;
-  assert.equal([plain(kv!.key), plain(kv!.value)], ['json', '1']);
+  assert.equal([fromBase64(kv!.key), fromBase64(kv!.value)], ['json', '1']);
   const txn = curl('/v3/kv/txn', {
     compare: [{ key: base64('json'), target: 'VALUE', result: 'EQUAL', value: base64('1') }],
     success: [{ request_put: { key: base64('json'), value: base64('2') } }],
@@ -130,7 +135,7 @@ test('curl: the JSON gateway, with bytes as base64 and numbers as texts', async 
   assert.equal([wrong.error, wrong.code], ['etcdserver: key is not provided', 3]);
   assert.is(curl('/health', undefined)['health'], 'true');
   assert.type(curl('/version', undefined)['etcdserver'], 'string');
-  const { stdout } = spawnSync('curl', [...CURL, `http://${cluster.endpoints[0]}/metrics`], {
+  const { stdout } = spawnSync('curl', [...CURL_FLAGS, `http://${cluster.endpoints[0]}/metrics`], {
     encoding: 'utf8',
   });
   assert.match(stdout, /^# TYPE \w+ \w+$/m);
@@ -142,7 +147,7 @@ test('curl: a watch is a stream of JSON', async () => {
   const child = spawn('curl', ['--silent', '--no-buffer', '--data', body, url], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
-  endWithTest(child.pid!);
+  killOnExit(child.pid!);
   let out = '';
   child.stdout.on('data', (part: Buffer) => {
     out += part.toString();
@@ -172,13 +177,13 @@ test('users: etcd3 and curl with tokens', async () => {
   const authorization = [`Authorization: ${token}`];
   // A token is valid on every node.
   const { kvs } = curl('/v3/kv/range', { key: base64('greeting') }, authorization, 2);
-  assert.is(plain(kvs![0]!.value), 'hello');
+  assert.is(fromBase64(kvs![0]!.value), 'hello');
   // A lease keep-alive does not require a valid token.
   const { ID } = curl('/v3/lease/grant', { TTL: 60 }, authorization);
   for (const header of [[], ['Authorization: old.1']])
-    assert.equal((curl('/v3/lease/keepalive', { ID }, header)['result'] as Curled)['TTL'], '60');
+    assert.equal((curl('/v3/lease/keepalive', { ID }, header)['result'] as CurlResponse)['TTL'], '60');
   assert.is(
-    (curl('/v3/lease/keepalive', { ID: 0 })['result'] as Curled)['TTL'],
+    (curl('/v3/lease/keepalive', { ID: 0 })['result'] as CurlResponse)['TTL'],
     undefined,
     'as of one that is over',
   );
@@ -193,7 +198,7 @@ test('the leader dies: etcd3 goes on with the others', async () => {
   const client = connect(0, 1, 2);
   await client.put('before').value('1');
   const nodes = await statusOf(cluster.endpoints);
-  for (const { pid } of nodes) endWithTest(pid);
+  for (const { pid } of nodes) killOnExit(pid);
   signal(nodes.find(({ role }) => role === 'leader')!.pid, 'SIGKILL');
   await eventually('a write through who is left', async () => {
     await client.put('after').value('2');
@@ -205,7 +210,7 @@ test('the leader dies: etcd3 goes on with the others', async () => {
 
 test.after(async () => {
   for (const client of clients) client.close();
-  await endAllWithin(TTL_SECONDS * 1_000 + 3_000);
+  await killAllWithGrace(TTL_SECONDS * 1_000 + 3_000);
 });
 
 test.run();

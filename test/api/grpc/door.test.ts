@@ -22,10 +22,10 @@ import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { parseConfig } from '../../../src/config.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { test } from '../../suite.ts';
-import { SOME_ALARM } from '../fake_maintenance.ts';
+import { SAMPLE_ALARM } from '../fake_maintenance.ts';
 import { FakeService } from '../fake_service.ts';
 
-interface Served {
+interface DoorFixture {
   readonly service: FakeService;
   readonly door: EtcdDoor;
   readonly address: string;
@@ -36,19 +36,19 @@ interface Served {
  * Cleanup callbacks that run after each test, so that a failed assertion leaves no handle that keeps the
  * process alive.
  */
-const opened: (() => unknown)[] = [];
+const cleanups: (() => unknown)[] = [];
 
 test.after.each(async () => {
-  for (const close of opened.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 });
 
 function openSession(address: string): ClientHttp2Session {
   const session = connectHttp2(`http://${address}`);
-  opened.push(() => session.destroy());
+  cleanups.push(() => session.destroy());
   return session;
 }
 
-async function serve(config: object = {}): Promise<Served> {
+async function serve(config: object = {}): Promise<DoorFixture> {
   const service = new FakeService();
   const { server: doorConfig, limits } = parseConfig(config);
   const problems: unknown[] = [];
@@ -63,12 +63,16 @@ async function serve(config: object = {}): Promise<Served> {
     handshakeTimeoutMs: 500,
     log: (message, details) => problems.push(message, details),
   });
-  opened.push(() => door.close());
+  cleanups.push(() => door.close());
   const address = await door.listen('127.0.0.1:0');
   return { service, door, address, problems };
 }
 
-function bytesOf<T extends object>(type: MessageType<T>, message: Partial<T>, compressed = false): Buffer {
+function encodeFrame<T extends object>(
+  type: MessageType<T>,
+  message: Partial<T>,
+  compressed = false,
+): Buffer {
   const out = new ByteOutput();
   type.encode(out, type.create(message));
   const body = compressed ? gzipSync(out.view()) : out.copyFrom(0);
@@ -119,10 +123,11 @@ function call(
 }
 
 /** Builds a put request whose message is `sizeBytes` long. */
-function messageOf(sizeBytes: number): Buffer {
-  const withoutValue = bytesOf(PutRequest, { key: text('k'), value: Buffer.alloc(100_000) }).length - 100_000;
+function putRequestOfSize(sizeBytes: number): Buffer {
+  const withoutValue =
+    encodeFrame(PutRequest, { key: text('k'), value: Buffer.alloc(100_000) }).length - 100_000;
   const prefixBytes = 5;
-  return bytesOf(PutRequest, {
+  return encodeFrame(PutRequest, {
     key: text('k'),
     value: Buffer.alloc(sizeBytes + prefixBytes - withoutValue),
   });
@@ -136,7 +141,7 @@ const DELETE = '/etcdserverpb.KV/DeleteRange';
 test('etcd3, a client of others: put, get, ranges, deletes, watches', async () => {
   const { door, address, service } = await serve();
   const client = new Etcd3({ hosts: `http://${address}` });
-  opened.push(() => client.close());
+  cleanups.push(() => client.close());
   await client.put('a/1').value('one');
   await client.put('a/2').value('two');
   await client.put('b').value('other');
@@ -169,11 +174,11 @@ test('etcd3, a client of others: put, get, ranges, deletes, watches', async () =
 test('a call by hand: what is answered, field by field', async () => {
   const { door, address } = await serve();
   const session = openSession(address);
-  const put = await call(session, PUT, bytesOf(PutRequest, { key: text('k'), value: text('v') }));
+  const put = await call(session, PUT, encodeFrame(PutRequest, { key: text('k'), value: text('v') }));
   assert.is(put.headers[':status'], 200);
   assert.is(put.headers['content-type'], 'application/grpc');
   assert.is(put.status, '0');
-  const got = await call(session, RANGE, bytesOf(RangeRequest, { key: text('k') }));
+  const got = await call(session, RANGE, encodeFrame(RangeRequest, { key: text('k') }));
   const answer = RangeResponse.decode(got.body.subarray(5));
   assert.is(answer.header?.cluster_id, 12345678901234567890n);
   assert.is(answer.header?.member_id, 1n);
@@ -189,25 +194,30 @@ test("etcd's errors, with their codes and words", async () => {
   const { door, address, service } = await serve();
   const session = openSession(address);
   const expectations: readonly (readonly [string, Buffer, string, string])[] = [
-    [PUT, bytesOf(PutRequest, {}), '3', 'etcdserver: key is not provided'],
-    [RANGE, bytesOf(RangeRequest, {}), '3', 'etcdserver: key is not provided'],
-    [DELETE, bytesOf(DeleteRangeRequest, {}), '3', 'etcdserver: key is not provided'],
+    [PUT, encodeFrame(PutRequest, {}), '3', 'etcdserver: key is not provided'],
+    [RANGE, encodeFrame(RangeRequest, {}), '3', 'etcdserver: key is not provided'],
+    [DELETE, encodeFrame(DeleteRangeRequest, {}), '3', 'etcdserver: key is not provided'],
     [
       PUT,
-      bytesOf(PutRequest, { key: text('k'), value: text('v'), ignore_value: true }),
+      encodeFrame(PutRequest, { key: text('k'), value: text('v'), ignore_value: true }),
       '3',
       'etcdserver: value is provided',
     ],
     [
       PUT,
-      bytesOf(PutRequest, { key: text('k'), lease: 5n, ignore_lease: true }),
+      encodeFrame(PutRequest, { key: text('k'), lease: 5n, ignore_lease: true }),
       '3',
       'etcdserver: lease is provided',
     ],
-    [RANGE, bytesOf(RangeRequest, { key: text('k'), sort_order: 7 }), '3', 'etcdserver: invalid sort option'],
+    [
+      RANGE,
+      encodeFrame(RangeRequest, { key: text('k'), sort_order: 7 }),
+      '3',
+      'etcdserver: invalid sort option',
+    ],
     [
       '/etcdserverpb.KV/Nothing',
-      bytesOf(PutRequest, {}),
+      encodeFrame(PutRequest, {}),
       '12',
       'unknown method Nothing for service etcdserverpb.KV',
     ],
@@ -224,7 +234,9 @@ test("etcd's errors, with their codes and words", async () => {
     assert.equal([outcome.status, outcome.message], [status, message]);
   }
   service.store.leader = 0;
-  const cut = await call(session, RANGE, bytesOf(RangeRequest, { key: text('k') }), { hasleader: 'true' });
+  const cut = await call(session, RANGE, encodeFrame(RangeRequest, { key: text('k') }), {
+    hasleader: 'true',
+  });
   assert.equal([cut.status, cut.message], ['14', 'etcdserver: no leader']);
   const watching = await call(session, '/etcdserverpb.Watch/Watch', undefined, { hasleader: 'true' });
   assert.is(watching.message, 'etcdserver: no leader');
@@ -239,8 +251,8 @@ test("gRPC's rules: compression, prefixes, lengths, time-outs, one message a cal
   // The command size limit, plus the envelope fields, plus the encoding overhead of 1,000 operations.
   const maxMessageBytes = 70_000 + 512 * 1024 + 1_000 * 32;
   const session = openSession(address);
-  const range = bytesOf(RangeRequest, { key: text('k') });
-  const zipped = bytesOf(RangeRequest, { key: text('k') }, true);
+  const range = encodeFrame(RangeRequest, { key: text('k') });
+  const zipped = encodeFrame(RangeRequest, { key: text('k') }, true);
   assert.is((await call(session, RANGE, zipped, { 'grpc-encoding': 'gzip' })).status, '0');
   const deflate = await call(session, RANGE, zipped, { 'grpc-encoding': 'deflate' });
   assert.is(deflate.status, '12');
@@ -252,13 +264,13 @@ test("gRPC's rules: compression, prefixes, lengths, time-outs, one message a cal
     ['13', Buffer.concat([range, range]), {}],
     ['13', Buffer.from('0000000002ffff', 'hex'), {}],
     ['13', range, { 'grpc-timeout': 'soon' }],
-    ['0', messageOf(maxMessageBytes), {}],
-    ['8', messageOf(maxMessageBytes + 1), {}],
+    ['0', putRequestOfSize(maxMessageBytes), {}],
+    ['8', putRequestOfSize(maxMessageBytes + 1), {}],
   ];
   for (const [status, body, headers] of outcomes) {
     assert.is((await call(session, RANGE, body, headers)).status, status, body.toString('hex', 0, 20));
   }
-  await call(session, PUT, bytesOf(PutRequest, { key: text('k') }), { 'grpc-timeout': '1500m' });
+  await call(session, PUT, encodeFrame(PutRequest, { key: text('k') }), { 'grpc-timeout': '1500m' });
   assert.is(service.lastTimeoutMs, 1_500);
   const other = await call(session, RANGE, range, { 'content-type': 'text/html' });
   assert.is(other.headers[':status'], 404);
@@ -298,7 +310,7 @@ class WatchClient {
   }
 
   send(request: Partial<WatchRequest>): this {
-    this.#stream.write(bytesOf(WatchRequest, request));
+    this.#stream.write(encodeFrame(WatchRequest, request));
     return this;
   }
 
@@ -329,7 +341,7 @@ class WatchClient {
   }
 }
 
-function shown({ events }: WatchResponse): string[] {
+function formatEvents({ events }: WatchResponse): string[] {
   return events.map(({ type, kv, prev_kv: before }) => {
     const value = type === 0 ? `=${Buffer.from(kv!.value)}` : ' gone';
     return `${Buffer.from(kv!.key)}${value}${before === undefined ? '' : ` was ${Buffer.from(before.value)}`}`;
@@ -340,7 +352,7 @@ test('watches: created first, in order; ids; filters; prev_kv; cancel; progress'
   const { door, address, service } = await serve();
   const session = openSession(address);
   const put = (key: string, value: string) =>
-    call(session, PUT, bytesOf(PutRequest, { key: text(key), value: text(value) }));
+    call(session, PUT, encodeFrame(PutRequest, { key: text(key), value: text(value) }));
   await put('a', '1');
   const client = new WatchClient(session);
   client.create({ key: text('a'), start_revision: 1 });
@@ -358,7 +370,7 @@ test('watches: created first, in order; ids; filters; prev_kv; cancel; progress'
     else history = response;
   }
   history ??= await client.next();
-  assert.equal([history.watch_id, shown(history)], [0, ['a=1']]);
+  assert.equal([history.watch_id, formatEvents(history)], [0, ['a=1']]);
   assert.equal(
     created.map(({ watch_id, canceled, cancel_reason }) => [watch_id, canceled, cancel_reason]),
     [
@@ -371,10 +383,10 @@ test('watches: created first, in order; ids; filters; prev_kv; cancel; progress'
   client.create({ key: text('none') });
   assert.is((await client.next()).watch_id, 1, 'watches that were refused took no id');
   await put('a', '2');
-  assert.equal(shown(await client.next()), ['a=2']);
-  await call(session, DELETE, bytesOf(DeleteRangeRequest, { key: text('a') }));
+  assert.equal(formatEvents(await client.next()), ['a=2']);
+  await call(session, DELETE, encodeFrame(DeleteRangeRequest, { key: text('a') }));
   const gone = [await client.next(), await client.next()].sort((a, b) => a.watch_id - b.watch_id);
-  assert.equal(gone.map(shown), [['a gone'], ['a gone was 2']]);
+  assert.equal(gone.map(formatEvents), [['a gone'], ['a gone was 2']]);
   assert.is(gone[0]!.events[0]!.kv!.mod_revision, 3);
   assert.is(gone[0]!.header?.revision, 3);
   client.send({ progress_request: {} });
@@ -412,7 +424,7 @@ test('a revision with many events comes in fragments where the client takes them
     await call(
       session,
       PUT,
-      bytesOf(PutRequest, { key: text(`a${i}`), value: Buffer.alloc(1_500_000, 97 + i) }),
+      encodeFrame(PutRequest, { key: text(`a${i}`), value: Buffer.alloc(1_500_000, 97 + i) }),
     );
   }
   const whole = new WatchClient(session).create({ key: text('a'), range_end: text('b'), prev_kv: true });
@@ -424,7 +436,7 @@ test('a revision with many events comes in fragments where the client takes them
   });
   await whole.next();
   await parts.next();
-  await call(session, DELETE, bytesOf(DeleteRangeRequest, { key: text('a'), range_end: text('b') }));
+  await call(session, DELETE, encodeFrame(DeleteRangeRequest, { key: text('a'), range_end: text('b') }));
   assert.is((await whole.next()).events.length, 3);
   const got = [await parts.next(), await parts.next(), await parts.next()];
   assert.equal(
@@ -503,27 +515,27 @@ test('the JSON gateway: puts and ranges, errors, other pages', async () => {
 test('the gateway says when the node is not well', async () => {
   const { door, address, service } = await serve();
   service.store.leader = 0;
-  const shown = async (path: string): Promise<unknown[]> => {
+  const formatEvents = async (path: string): Promise<unknown[]> => {
     const { status, body } = await http(address, 'GET', path);
     return [status, body.trimEnd()];
   };
   const sick = (reason: string): unknown[] => [503, `{"health":"false","reason":"${reason}"}`];
   const well = [200, '{"health":"true"}'];
-  assert.equal(await shown('/health'), sick('RAFT NO LEADER'));
-  assert.equal(await shown('/health?serializable=true'), well, 'such reads need no leader');
+  assert.equal(await formatEvents('/health'), sick('RAFT NO LEADER'));
+  assert.equal(await formatEvents('/health?serializable=true'), well, 'such reads need no leader');
   service.store.leader = 1;
-  assert.equal(await shown('/health'), well);
-  service.store.alarms = [SOME_ALARM];
-  assert.equal(await shown('/health'), sick('ALARM NOSPACE'));
-  assert.equal(await shown('/health?exclude=NOSPACE'), well);
-  assert.equal(await shown('/health?exclude=CORRUPT&exclude=nospace'), well);
-  assert.equal(await shown('/livez'), [200, 'ok']);
-  assert.equal(await shown('/readyz'), [200, 'ok'], 'a full disk is read from');
-  service.store.alarms = [{ ...SOME_ALARM, type: 'corrupt' }];
-  assert.equal(await shown('/health?exclude=NOSPACE'), sick('ALARM CORRUPT'));
-  assert.equal(await shown('/readyz'), [200, 'ok'], 'the alarm is about another node');
-  service.store.alarms = [{ ...SOME_ALARM, type: 'corrupt', member: service.id }];
-  const [status503, report] = await shown('/readyz');
+  assert.equal(await formatEvents('/health'), well);
+  service.store.alarms = [SAMPLE_ALARM];
+  assert.equal(await formatEvents('/health'), sick('ALARM NOSPACE'));
+  assert.equal(await formatEvents('/health?exclude=NOSPACE'), well);
+  assert.equal(await formatEvents('/health?exclude=CORRUPT&exclude=nospace'), well);
+  assert.equal(await formatEvents('/livez'), [200, 'ok']);
+  assert.equal(await formatEvents('/readyz'), [200, 'ok'], 'a full disk is read from');
+  service.store.alarms = [{ ...SAMPLE_ALARM, type: 'corrupt' }];
+  assert.equal(await formatEvents('/health?exclude=NOSPACE'), sick('ALARM CORRUPT'));
+  assert.equal(await formatEvents('/readyz'), [200, 'ok'], 'the alarm is about another node');
+  service.store.alarms = [{ ...SAMPLE_ALARM, type: 'corrupt', member: service.id }];
+  const [status503, report] = await formatEvents('/readyz');
   assert.is(status503, 503);
   const begins = '[+]startup ok\n[+]shutdown ok\n';
   const others = '[+]serializable_read ok\n[+]linearizable_read ok\n';
@@ -531,13 +543,13 @@ test('the gateway says when the node is not well', async () => {
     report,
     `${begins}[-]data_corruption failed: alarm activated: CORRUPT\n${others}readyz check failed`,
   );
-  assert.equal(await shown('/readyz?exclude=data_corruption&verbose'), [
+  assert.equal(await formatEvents('/readyz?exclude=data_corruption&verbose'), [
     200,
     `${begins}[+]data_corruption excluded: ok\n${others}readyz check passed`,
   ]);
-  assert.equal(await shown('/readyz/linearizable_read'), [200, 'ok']);
-  assert.equal(await shown('/livez/unheard_of'), [404, 'Not Found']);
-  service.store.alarms = [SOME_ALARM];
+  assert.equal(await formatEvents('/readyz/linearizable_read'), [200, 'ok']);
+  assert.equal(await formatEvents('/livez/unheard_of'), [404, 'Not Found']);
+  service.store.alarms = [SAMPLE_ALARM];
   const status = await http(address, 'POST', '/v3/maintenance/status', '{}');
   assert.equal(JSON.parse(status.body).errors, ['memberID:2 alarm:NOSPACE ']);
   await door.close();
@@ -642,7 +654,7 @@ test('closing: a call under way is answered, a watch is told, new connections ar
           release = resolve;
         })
       : undefined;
-  const put = call(session, PUT, bytesOf(PutRequest, { key: text('k') }));
+  const put = call(session, PUT, encodeFrame(PutRequest, { key: text('k') }));
   while (release === undefined) await new Promise((done) => setImmediate(done));
   const closing = door.close();
   assert.is(await watcher.ended(), '14');
@@ -656,11 +668,11 @@ test('an error of ours ends the call, is logged, and costs nobody else', async (
   const { door, address, service, problems } = await serve();
   const session = openSession(address);
   service.before = () => Promise.reject(new TypeError('a mistake'));
-  const outcome = await call(session, PUT, bytesOf(PutRequest, { key: text('k') }));
+  const outcome = await call(session, PUT, encodeFrame(PutRequest, { key: text('k') }));
   assert.equal([outcome.status, outcome.message], ['13', 'internal error']);
   assert.is(problems.length, 2);
   service.before = () => undefined;
-  assert.is((await call(session, PUT, bytesOf(PutRequest, { key: text('k') }))).status, '0');
+  assert.is((await call(session, PUT, encodeFrame(PutRequest, { key: text('k') }))).status, '0');
   session.close();
   await door.close();
 });

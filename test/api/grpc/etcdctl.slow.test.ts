@@ -7,8 +7,8 @@ import { statSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
 import {
-  endAll,
-  endWithTest,
+  killAll,
+  killOnExit,
   kvorum,
   type LocalCluster,
   localBasePort,
@@ -21,20 +21,20 @@ import {
 import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
-import { Etcdctl, type Run, type Running } from './etcdctl.ts';
+import { Etcdctl, type EtcdctlProcess, type RunResult } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcdctl']);
 
 let cluster: LocalCluster;
 
-const at = (endpoints: readonly string[]): Etcdctl => new Etcdctl(binaries!.etcdctl, endpoints);
-const etcdctl = (args: readonly string[]): Promise<Run> => at(cluster.endpoints).run(args);
+const etcdctlFor = (endpoints: readonly string[]): Etcdctl => new Etcdctl(binaries!.etcdctl, endpoints);
+const etcdctl = (args: readonly string[]): Promise<RunResult> => etcdctlFor(cluster.endpoints).run(args);
 const lines = (args: readonly string[], input = '', endpoints = cluster.endpoints): Promise<string[]> =>
-  at(endpoints).lines(args, input);
+  etcdctlFor(endpoints).lines(args, input);
 const failure = (args: readonly string[], input = ''): Promise<string> =>
-  at(cluster.endpoints).failure(args, input);
-const running = (args: readonly string[], endpoints = cluster.endpoints): Running =>
-  at(endpoints).running(args);
+  etcdctlFor(cluster.endpoints).failure(args, input);
+const runInBackground = (args: readonly string[], endpoints = cluster.endpoints): EtcdctlProcess =>
+  etcdctlFor(endpoints).runInBackground(args);
 
 if (binaries !== undefined) {
   test('put, get and del, through every node', async () => {
@@ -100,7 +100,7 @@ if (binaries !== undefined) {
     const [json] = await lines(['put', 'w', '1', '-w', 'json']);
     const { revision } = JSON.parse(json!).header as { revision: number };
     const args = ['watch', 'w', '--prev-kv', '--rev', String(revision)];
-    const { child, out } = running(args, [cluster.endpoints[1]!]);
+    const { child, out } = runInBackground(args, [cluster.endpoints[1]!]);
     await eventually('the first event', async () => (out().includes('PUT') ? true : undefined));
     await lines(['put', 'w', '2']);
     await lines(['del', 'w']);
@@ -131,13 +131,13 @@ if (binaries !== undefined) {
     const [key] = await lines(['lock', 'resource', '--', 'sh', '-c', 'echo $ETCD_LOCK_KEY']);
     assert.match(key!, /^resource\/[0-9a-f]+$/);
     assert.equal(await lines(['get', '--prefix', 'resource/']), [''], 'the lock was given back');
-    const first = running(['elect', 'post', 'one']);
+    const first = runInBackground(['elect', 'post', 'one']);
     await eventually('the first leads', () =>
       /^post\/[0-9a-f]+\none\n/.test(first.out()) ? true : undefined,
     );
-    const observer = running(['elect', '-l', 'post']);
+    const observer = runInBackground(['elect', '-l', 'post']);
     await eventually('one is seen', () => (observer.out().includes('\none\n') ? true : undefined));
-    const second = running(['elect', 'post', 'two'], [cluster.endpoints[2]!]);
+    const second = runInBackground(['elect', 'post', 'two'], [cluster.endpoints[2]!]);
     await eventually('two stand', async () =>
       (await lines(['get', '--prefix', 'post/', '--keys-only'])).filter((line) => line !== '').length === 2
         ? true
@@ -180,7 +180,7 @@ if (binaries !== undefined) {
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
     const mirror = await serve({ data: temporaryDirectory(), clientPort, peerPort });
     await lines(['put', 'm/1', 'old']);
-    const { child } = running(['make-mirror', '--prefix', 'm/', mirror.endpoint]);
+    const { child } = runInBackground(['make-mirror', '--prefix', 'm/', mirror.endpoint]);
     const shown = (key: string) => lines(['get', key, '--print-value-only'], '', [mirror.endpoint]);
     await eventually('what was there', async () => ((await shown('m/1'))[0] === 'old' ? true : undefined));
     await lines(['put', 'm/2', 'new']);
@@ -220,7 +220,7 @@ if (binaries !== undefined) {
   test('the leader dies: etcdctl goes on with the others', async () => {
     await lines(['put', 'before', '1']);
     const nodes = await statusOf(cluster.endpoints);
-    for (const { pid } of nodes) endWithTest(pid);
+    for (const { pid } of nodes) killOnExit(pid);
     signal(nodes.find(({ role }) => role === 'leader')!.pid, 'SIGKILL');
     await eventually('a write through who is left', async () => {
       const { status } = await etcdctl(['put', 'after', '2']);
@@ -230,7 +230,7 @@ if (binaries !== undefined) {
     assert.equal(await lines(['get', 'after', '--print-value-only']), ['2']);
     await eventually('three nodes again', async () => {
       const all = await statusOf(cluster.endpoints);
-      for (const { pid } of all) endWithTest(pid);
+      for (const { pid } of all) killOnExit(pid);
       return all.length === 3 ? true : undefined;
     });
   });
@@ -277,7 +277,7 @@ if (binaries !== undefined) {
     assert.equal(await lines(['get', 'pub/a']), ['pub/a', '1']);
   });
 
-  test.after(endAll);
+  test.after(killAll);
 }
 
 test.run();

@@ -8,10 +8,10 @@
  */
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
-import { nodeEnd, peerName } from '../../chaos/hello_names.ts';
+import { nodeEndpointName, peerName } from '../../chaos/hello_names.ts';
 import type { Links } from '../../chaos/links.ts';
 import {
-  endWithTest,
+  killOnExit,
   type ServedNode,
   serve,
   statusOf,
@@ -20,17 +20,17 @@ import {
 import { freePorts } from '../../free_ports.ts';
 import { eventually } from '../../waiting.ts';
 
-const RUN_LIMIT_MS = 30_000;
+const RUN_TIMEOUT_MS = 30_000;
 const env = { ...process.env, ETCDCTL_API: '3' };
 
-export interface Run {
+export interface RunResult {
   readonly out: string;
   readonly errors: string;
   readonly status: number;
 }
 
 /** A background etcdctl process. It runs until it exits or receives a signal. */
-export interface Running {
+export interface EtcdctlProcess {
   readonly child: ChildProcess;
   out(): string;
   errors(): string;
@@ -47,10 +47,10 @@ export class Etcdctl {
     this.#flags = ['--endpoints', endpoints.join(','), ...flags];
   }
 
-  run(args: readonly string[], input = ''): Promise<Run> {
+  run(args: readonly string[], input = ''): Promise<RunResult> {
     return new Promise((resolve) => {
       const words = [...this.#flags, ...args];
-      const options = { env, timeout: RUN_LIMIT_MS };
+      const options = { env, timeout: RUN_TIMEOUT_MS };
       const child = execFile(this.#binary, words, options, (error, out, errors) => {
         const status = typeof error?.code === 'number' ? error.code : error === null ? 0 : -1;
         resolve({ out, errors, status });
@@ -75,9 +75,9 @@ export class Etcdctl {
     return errors;
   }
 
-  running(args: readonly string[]): Running {
+  runInBackground(args: readonly string[]): EtcdctlProcess {
     const child = spawn(this.#binary, [...this.#flags, ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] });
-    endWithTest(child.pid!);
+    killOnExit(child.pid!);
     let [out, errors] = ['', ''];
     child.stdout.on('data', (part: Buffer) => {
       out += part.toString();
@@ -91,7 +91,7 @@ export class Etcdctl {
 }
 
 /** Waits until the stdout of the process matches `pattern`. */
-export function seen(what: string, { out, errors }: Running, pattern: RegExp): Promise<true> {
+export function waitForOutput(what: string, { out, errors }: EtcdctlProcess, pattern: RegExp): Promise<true> {
   return eventually(what, () => {
     if (pattern.test(out())) return true;
     throw new Error(`${out()}${errors()}`);
@@ -99,12 +99,12 @@ export function seen(what: string, { out, errors }: Running, pattern: RegExp): P
 }
 
 /** Sends SIGINT and waits for the process to exit. */
-export async function interrupted({ child, ended }: Running): Promise<void> {
+export async function interrupt({ child, ended }: EtcdctlProcess): Promise<void> {
   child.kill('SIGINT');
   await ended;
 }
 
-export interface TrioOptions {
+export interface ThreeNodeOptions {
   /** Settings of every node. */
   readonly config?: Record<string, unknown>;
   /** Proxies between the nodes, so that one can be cut off. */
@@ -112,46 +112,46 @@ export interface TrioOptions {
 }
 
 /** Three `kvorum serve` processes that bootstrap a cluster together. */
-export class Trio {
+export class ThreeNodeCluster {
   readonly endpoints: readonly string[];
   readonly #ports: number[];
   readonly #founders: string;
   readonly #data = temporaryDirectory();
   readonly #nodes = new Map<number, ServedNode>();
-  readonly #options: TrioOptions;
+  readonly #options: ThreeNodeOptions;
 
-  private constructor(ports: number[], options: TrioOptions) {
+  private constructor(ports: number[], options: ThreeNodeOptions) {
     this.#ports = ports;
     this.#options = options;
     this.endpoints = [1, 2, 3].map((id) => `127.0.0.1:${this.#clientPort(id)}`);
     this.#founders = [1, 2, 3]
-      .map((id) => `${id}=127.0.0.1:${this.#peerDoor(id)}/127.0.0.1:${this.#clientPort(id)}`)
+      .map((id) => `${id}=127.0.0.1:${this.#advertisedPeerPort(id)}/127.0.0.1:${this.#clientPort(id)}`)
       .join(',');
   }
 
-  static async start(options: TrioOptions = {}): Promise<Trio> {
-    const trio = new Trio(await freePorts(9), options);
+  static async start(options: ThreeNodeOptions = {}): Promise<ThreeNodeCluster> {
+    const trio = new ThreeNodeCluster(await freePorts(9), options);
     for (const id of [1, 2, 3]) {
       const target = `127.0.0.1:${trio.#peerPort(id)}`;
-      const port = trio.#peerDoor(id);
-      await options.links?.open({ name: () => nodeEnd(id), target, port, nameOf: peerName });
+      const port = trio.#advertisedPeerPort(id);
+      await options.links?.open({ name: () => nodeEndpointName(id), target, port, nameOf: peerName });
     }
-    await Promise.all([1, 2, 3].map((id) => trio.begin(id)));
+    await Promise.all([1, 2, 3].map((id) => trio.startNode(id)));
     await trio.leader();
     return trio;
   }
 
-  async begin(id: number): Promise<void> {
+  async startNode(id: number): Promise<void> {
     const { links, config } = this.#options;
     const args = ['--id', String(id), '--cluster', this.#founders, '--etcd-listen', 'none'];
-    if (links !== undefined) args.push('--peer-advertise', `127.0.0.1:${this.#peerDoor(id)}`);
+    if (links !== undefined) args.push('--peer-advertise', `127.0.0.1:${this.#advertisedPeerPort(id)}`);
     const [clientPort, peerPort] = [this.#clientPort(id), this.#peerPort(id)];
     const data = `${this.#data}/node-${id}`;
     this.#nodes.set(id, await serve({ data, clientPort, peerPort, args, ...(config && { config }) }));
   }
 
   /** Sets the peer port of a node. Takes effect when the node next starts. */
-  moved(id: number, peerPort: number): void {
+  setPeerPort(id: number, peerPort: number): void {
     this.#ports[(id - 1) * 2 + 1] = peerPort;
   }
 
@@ -160,17 +160,17 @@ export class Trio {
   }
 
   /** Returns the endpoints of the other two nodes. */
-  others(id: number): string[] {
+  otherEndpoints(id: number): string[] {
     return this.endpoints.filter((one) => one !== this.endpoint(id));
   }
 
-  async end(id: number, name: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+  async stopNode(id: number, name: NodeJS.Signals = 'SIGTERM'): Promise<void> {
     await this.#nodes.get(id)?.command.stop(name);
     this.#nodes.delete(id);
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.#nodes.keys()].map((id) => this.end(id)));
+    await Promise.all([...this.#nodes.keys()].map((id) => this.stopNode(id)));
   }
 
   /** Waits until all running nodes follow one leader and returns its ID. */
@@ -194,7 +194,7 @@ export class Trio {
   }
 
   /** Returns the port that peers dial: the proxy's if there is one, otherwise the node's own. */
-  #peerDoor(id: number): number {
+  #advertisedPeerPort(id: number): number {
     return this.#options.links === undefined ? this.#peerPort(id) : this.#ports[5 + id]!;
   }
 }

@@ -5,14 +5,14 @@ import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
 import { base64 } from '../../bytes.ts';
 import {
-  endAll,
-  endWithTest,
+  killAll,
+  killOnExit,
   type ServedNode,
   serve,
   temporaryDirectory,
 } from '../../end_to_end/processes.ts';
 import { freePorts } from '../../free_ports.ts';
-import { ecKeys, file, privatePem, publicPem } from '../../security/jwt/jwt_lab.ts';
+import { ecKeys, privatePem, publicPem, writePrivateFile } from '../../security/jwt/jwt_lab.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
 import { Etcdctl } from './etcdctl.ts';
@@ -20,12 +20,12 @@ import { Etcdctl } from './etcdctl.ts';
 const binaries = requireBinaries(['etcd', 'etcdctl']);
 const directory = temporaryDirectory();
 const keys = ecKeys();
-const pub = file(directory, 'pub.pem', publicPem(keys));
-const priv = file(directory, 'priv.pem', privatePem(keys));
-const WORDS = `jwt,pub-key=${pub},priv-key=${priv},sign-method=ES256,ttl=10m`;
+const pub = writePrivateFile(directory, 'pub.pem', publicPem(keys));
+const priv = writePrivateFile(directory, 'priv.pem', privatePem(keys));
+const AUTH_TOKEN_OPTIONS = `jwt,pub-key=${pub},priv-key=${priv},sign-method=ES256,ttl=10m`;
 
 /** Posts to a JSON gateway. Returns the HTTP status and the token in the response, if any. */
-async function ask(url: string, call: string, body: object, headers: Record<string, string> = {}) {
+async function postJson(url: string, call: string, body: object, headers: Record<string, string> = {}) {
   const answer = await fetch(`${url}/v3/${call}`, { method: 'POST', body: JSON.stringify(body), headers });
   return { status: answer.status, token: ((await answer.json()) as { token?: string }).token ?? '' };
 }
@@ -33,11 +33,19 @@ async function ask(url: string, call: string, body: object, headers: Record<stri
 async function startEtcd(binary: string): Promise<string> {
   const [client, peer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`) as [string, string];
   const args = [
-    ...['--data-dir', `${directory}/etcd`, '--unsafe-no-fsync', '--bcrypt-cost', '4', '--auth-token', WORDS],
+    ...[
+      '--data-dir',
+      `${directory}/etcd`,
+      '--unsafe-no-fsync',
+      '--bcrypt-cost',
+      '4',
+      '--auth-token',
+      AUTH_TOKEN_OPTIONS,
+    ],
     ...['--listen-client-urls', client, '--advertise-client-urls', client, '--listen-peer-urls', peer],
     ...['--initial-advertise-peer-urls', peer, '--initial-cluster', `default=${peer}`],
   ];
-  endWithTest(spawn(binary, args, { stdio: 'ignore' }).pid!);
+  killOnExit(spawn(binary, args, { stdio: 'ignore' }).pid!);
   await eventually('etcd answers', async () => ((await fetch(`${client}/health`)).ok ? true : undefined));
   return client;
 }
@@ -58,7 +66,7 @@ if (binaries !== undefined) {
 
   test('etcdctl signs in, reads, writes and is refused', async () => {
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
-    const args = ['--auth-token', WORDS, '--etcd-listen', 'none'];
+    const args = ['--auth-token', AUTH_TOKEN_OPTIONS, '--etcd-listen', 'none'];
     node = await serve({ data: `${directory}/node`, clientPort, peerPort, args });
     await withUsers(node.endpoint);
     const ann = new Etcdctl(binaries.etcdctl, [node.endpoint], ['--user', 'ann:pa']);
@@ -72,15 +80,16 @@ if (binaries !== undefined) {
   test('a token of etcd counts here', async () => {
     const [there, here] = [await startEtcd(binaries.etcd), `http://${node.endpoint}`];
     await withUsers(there.slice('http://'.length));
-    const { token } = await ask(there, 'auth/authenticate', { name: 'ann', password: 'pa' });
+    const { token } = await postJson(there, 'auth/authenticate', { name: 'ann', password: 'pa' });
     const statuses = ['a', 'b'].map(
-      async (key) => (await ask(here, 'kv/range', { key: base64(key) }, { authorization: token })).status,
+      async (key) =>
+        (await postJson(here, 'kv/range', { key: base64(key) }, { authorization: token })).status,
     );
     assert.equal(await Promise.all(statuses), [200, 403]);
     await node.command.stop();
   });
 
-  test.after(endAll);
+  test.after(killAll);
 }
 
 test.run();

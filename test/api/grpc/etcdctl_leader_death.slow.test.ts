@@ -10,36 +10,36 @@
 import { statSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
-import { endAll, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { killAll, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
-import { Etcdctl, interrupted, type Running, seen, Trio } from './etcdctl.ts';
+import { Etcdctl, type EtcdctlProcess, interrupt, ThreeNodeCluster, waitForOutput } from './etcdctl.ts';
 
 /** `etcdctl check perf` itself runs for one minute. */
-const CHECK_LIMIT_MS = 100_000;
+const CHECK_TIMEOUT_MS = 100_000;
 /** `check perf` uses this many clients, each with one write in flight. */
 const CHECK_CLIENTS = 50;
-const KEPT_SECONDS = 6;
+const LEASE_TTL_SECONDS = 6;
 const WATCHERS = 3;
 const binaries = requireBinaries(['etcdctl']);
 
-let trio: Trio;
-let dead: number;
+let cluster: ThreeNodeCluster;
+let killedId: number;
 let mirror: ServedNode;
 /** Uses all three endpoints. The node that will be killed is listed first. */
 let all: Etcdctl;
 /** Uses only the two surviving nodes. */
 let survivors: Etcdctl;
 let one: Etcdctl;
-let check: Running;
+let perfCheck: EtcdctlProcess;
 
 const etcdctl = (endpoints: readonly string[], flags: readonly string[] = []): Etcdctl =>
   new Etcdctl(binaries!.etcdctl, endpoints, flags);
 const text = (lines: readonly string[]): string => lines.join('\n');
-const times = (pattern: RegExp, { out }: Running): number => out().match(pattern)?.length ?? 0;
+const countMatches = (pattern: RegExp, { out }: EtcdctlProcess): number => out().match(pattern)?.length ?? 0;
 
-async function granted(ttlSeconds: number): Promise<string> {
+async function grantLease(ttlSeconds: number): Promise<string> {
   const [line] = await all.lines(['lease', 'grant', String(ttlSeconds)]);
   const id = /^lease ([0-9a-f]+) granted/.exec(line!)?.[1];
   assert.ok(id, line);
@@ -53,13 +53,13 @@ async function revisionNow(): Promise<number> {
 
 if (binaries !== undefined) {
   test('what runs when the leader is killed goes on', async () => {
-    trio = await Trio.start();
-    dead = await trio.leader();
-    const living = trio.others(dead);
-    all = etcdctl([trio.endpoint(dead), ...living], ['--command-timeout', '25s']);
+    cluster = await ThreeNodeCluster.start();
+    killedId = await cluster.leader();
+    const living = cluster.otherEndpoints(killedId);
+    all = etcdctl([cluster.endpoint(killedId), ...living], ['--command-timeout', '25s']);
     survivors = etcdctl(living);
     one = etcdctl(living.slice(0, 1));
-    check = survivors.running(['check', 'perf']);
+    perfCheck = survivors.runInBackground(['check', 'perf']);
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
     mirror = await serve({
       data: temporaryDirectory(),
@@ -69,21 +69,21 @@ if (binaries !== undefined) {
     });
     const mirrored = etcdctl([mirror.endpoint]);
 
-    const lease = await granted(KEPT_SECONDS);
+    const lease = await grantLease(LEASE_TTL_SECONDS);
     await all.lines(['put', 'kept', 'alive', '--lease', lease]);
     await all.lines(['put', 'm/before', '1']);
     // Each process picks its own node.
-    const watchers = Array.from({ length: WATCHERS }, () => all.running(['watch', '--prefix', 'w/']));
-    const keeper = all.running(['lease', 'keep-alive', lease]);
-    const holder = all.running(['lock', 'resource']);
-    await seen('the lock', holder, /^resource\/[0-9a-f]+\n/);
-    const waiter = all.running(['lock', 'resource']);
-    const leading = all.running(['elect', 'post', 'one']);
-    await seen('the first leads', leading, /^post\/[0-9a-f]+\none\n/);
-    const second = all.running(['elect', 'post', 'two']);
-    const observer = all.running(['elect', '-l', 'post']);
-    await seen('one is seen', observer, /\none\n/);
-    const copier = all.running(['make-mirror', '--prefix', 'm/', mirror.endpoint]);
+    const watchers = Array.from({ length: WATCHERS }, () => all.runInBackground(['watch', '--prefix', 'w/']));
+    const keeper = all.runInBackground(['lease', 'keep-alive', lease]);
+    const holder = all.runInBackground(['lock', 'resource']);
+    await waitForOutput('the lock', holder, /^resource\/[0-9a-f]+\n/);
+    const waiter = all.runInBackground(['lock', 'resource']);
+    const leading = all.runInBackground(['elect', 'post', 'one']);
+    await waitForOutput('the first leads', leading, /^post\/[0-9a-f]+\none\n/);
+    const second = all.runInBackground(['elect', 'post', 'two']);
+    const observer = all.runInBackground(['elect', '-l', 'post']);
+    await waitForOutput('one is seen', observer, /\none\n/);
+    const copier = all.runInBackground(['make-mirror', '--prefix', 'm/', mirror.endpoint]);
     await eventually('all stand in line', async () => {
       const keys = text(await all.lines(['get', '--prefix', '', '--keys-only']));
       return keys.match(/^(resource|post)\//gm)?.length === 4 ? true : undefined;
@@ -96,44 +96,44 @@ if (binaries !== undefined) {
     // etcdctl prints nothing when a watch is established, so write until it prints an event.
     for (const [i, watcher] of watchers.entries()) {
       await eventually('a watch', async () => {
-        if (times(/ready/g, watcher) > 0) return true;
+        if (countMatches(/ready/g, watcher) > 0) return true;
         await all.lines(['put', `w/ready${i}`, '']);
         return undefined;
       });
     }
-    await seen('the lease to be kept', keeper, /keepalived with TTL/);
+    await waitForOutput('the lease to be kept', keeper, /keepalived with TTL/);
 
-    await trio.end(dead, 'SIGKILL');
-    const keptBefore = times(/keepalived/g, keeper);
+    await cluster.stopNode(killedId, 'SIGKILL');
+    const keptBefore = countMatches(/keepalived/g, keeper);
     await eventually('a write', async () =>
       (await all.run(['put', 'first', ''])).status === 0 ? true : undefined,
     );
     await all.lines(['put', 'w/after', 'a']);
     await all.lines(['put', 'm/after', '2']);
     await all.lines(['del', 'm/before']);
-    for (const watcher of watchers) await seen('what came after', watcher, /PUT\nw\/after\na\n/);
+    for (const watcher of watchers) await waitForOutput('what came after', watcher, /PUT\nw\/after\na\n/);
     await copied('m/after', '2');
     await copied('m/before', '');
     await eventually('the lease to be kept again and again', () =>
-      times(/keepalived/g, keeper) >= keptBefore + 4 ? true : undefined,
+      countMatches(/keepalived/g, keeper) >= keptBefore + 4 ? true : undefined,
     );
     assert.equal(await all.lines(['get', 'kept', '--print-value-only']), ['alive']);
     assert.is(waiter.out(), '', 'two hold the lock');
     assert.is(second.out(), '', 'two lead');
     await all.lines(['del', 'w/after']);
     for (const watcher of watchers) {
-      await seen('the last event', watcher, /DELETE\nw\/after\n/);
-      assert.is(times(/w\/after/g, watcher), 2, 'each event once');
+      await waitForOutput('the last event', watcher, /DELETE\nw\/after\n/);
+      assert.is(countMatches(/w\/after/g, watcher), 2, 'each event once');
     }
 
-    await interrupted(holder);
-    await seen('the lock goes to the next', waiter, /^resource\/[0-9a-f]+\n/);
-    await interrupted(leading);
-    await seen('the next leads', second, /^post\/[0-9a-f]+\ntwo\n/);
-    await seen('two is seen', observer, /\ntwo\n/);
+    await interrupt(holder);
+    await waitForOutput('the lock goes to the next', waiter, /^resource\/[0-9a-f]+\n/);
+    await interrupt(leading);
+    await waitForOutput('the next leads', second, /^post\/[0-9a-f]+\ntwo\n/);
+    await waitForOutput('two is seen', observer, /\ntwo\n/);
     for (const running of [waiter, second, observer, copier, keeper, ...watchers]) {
       assert.is(running.child.exitCode, null, `${running.child.spawnargs.join(' ')}: ${running.errors()}`);
-      await interrupted(running);
+      await interrupt(running);
     }
     await all.lines(['lease', 'revoke', lease]);
     assert.equal(await all.lines(['get', 'kept']), ['']);
@@ -143,24 +143,27 @@ if (binaries !== undefined) {
     test(`every verb, ${when}`, async () => {
       const back = when === 'when it is back';
       if (back) {
-        await trio.begin(dead);
-        await trio.leader();
-        assert.equal(await etcdctl([trio.endpoint(dead)]).lines(['get', 'v/1', '--print-value-only']), ['1']);
+        await cluster.startNode(killedId);
+        await cluster.leader();
+        assert.equal(
+          await etcdctl([cluster.endpoint(killedId)]).lines(['get', 'v/1', '--print-value-only']),
+          ['1'],
+        );
       }
-      await everyWrite();
-      await everyLookAtNodes(back);
-      await everyChangeOfNodes();
+      await checkWriteCommands();
+      await checkEndpointCommands(back);
+      await checkAdminCommands();
     });
   }
 
   test('check perf: a minute of writes across all of this, none refused', async () => {
     const status = await eventually(
       'the check to end',
-      () => check.child.exitCode ?? undefined,
-      CHECK_LIMIT_MS,
+      () => perfCheck.child.exitCode ?? undefined,
+      CHECK_TIMEOUT_MS,
     );
     // Strip the progress bar, which redraws its line.
-    const said = check.out().replaceAll(/^.*\r/gm, '') + check.errors();
+    const said = perfCheck.out().replaceAll(/^.*\r/gm, '') + perfCheck.errors();
     // Do not require the figures to pass. They depend on the machine, and an election exceeds the 0.5 s limit
     // for the slowest write.
     for (const figure of ['Throughput', 'Slowest request', 'Stddev'])
@@ -172,13 +175,13 @@ if (binaries !== undefined) {
     assert.is(status === 0, /^PASS$/m.test(said), said);
     assert.equal(await all.lines(['get', '--prefix', '/etcdctl-check-perf/']), ['']);
     assert.is((await mirror.command.stop()).status, 0);
-    await trio.stop();
+    await cluster.stop();
   });
 
-  test.after(endAll);
+  test.after(killAll);
 }
 
-async function everyWrite(): Promise<void> {
+async function checkWriteCommands(): Promise<void> {
   await all.lines(['put', 'v/1', '1']);
   await all.lines(['put', 'v/2', '2']);
   assert.equal(await all.lines(['get', '--prefix', 'v/']), ['v/1', '1', 'v/2', '2']);
@@ -190,11 +193,11 @@ async function everyWrite(): Promise<void> {
   assert.equal(await all.lines(['txn'], txn), ['FAILURE', '', 'v/2', '3']);
   const from = (await revisionNow()) + 1;
   assert.equal(await all.lines(['del', 'v/2', '--prev-kv']), ['1', 'v/2', '3']);
-  const watcher = all.running(['watch', 'v/2', '--prev-kv', '--rev', String(from)]);
-  await seen('history', watcher, /DELETE\nv\/2\n3\nv\/2\n/);
-  await interrupted(watcher);
+  const watcher = all.runInBackground(['watch', 'v/2', '--prev-kv', '--rev', String(from)]);
+  await waitForOutput('history', watcher, /DELETE\nv\/2\n3\nv\/2\n/);
+  await interrupt(watcher);
 
-  const lease = await granted(600);
+  const lease = await grantLease(600);
   await all.lines(['put', 'v/3', 'x', '--lease', lease]);
   assert.match(text(await all.lines(['lease', 'timetolive', lease, '--keys'])), 'attached keys([v/3])');
   assert.match(text(await all.lines(['lease', 'keep-alive', '--once', lease])), 'keepalived with TTL(600)');
@@ -204,9 +207,9 @@ async function everyWrite(): Promise<void> {
 
   const [key] = await all.lines(['lock', 'short', '--', 'sh', '-c', 'echo $ETCD_LOCK_KEY']);
   assert.match(key!, /^short\/[0-9a-f]+$/);
-  const candidate = all.running(['elect', 'office', 'me']);
-  await seen('it leads', candidate, /^office\/[0-9a-f]+\nme\n/);
-  await interrupted(candidate);
+  const candidate = all.runInBackground(['elect', 'office', 'me']);
+  await waitForOutput('it leads', candidate, /^office\/[0-9a-f]+\nme\n/);
+  await interrupt(candidate);
   assert.equal(await all.lines(['get', '--prefix', 'office/']), ['']);
 
   const revision = await revisionNow();
@@ -218,9 +221,9 @@ async function everyWrite(): Promise<void> {
  * Checks the commands that query each node in turn. They must report the dead node and print results for the
  * others.
  */
-async function everyLookAtNodes(back: boolean): Promise<void> {
+async function checkEndpointCommands(back: boolean): Promise<void> {
   const eachNode = etcdctl(
-    [trio.endpoint(dead), ...trio.others(dead)],
+    [cluster.endpoint(killedId), ...cluster.otherEndpoints(killedId)],
     [...['--command-timeout', back ? '25s' : '2s']],
   );
   const living = back ? 3 : 2;
@@ -228,7 +231,7 @@ async function everyLookAtNodes(back: boolean): Promise<void> {
     const { out, errors, status } = await eachNode.run(args);
     assert.is(status === 0, back, `${args.join(' ')}: ${out}${errors}`);
     assert.is(`${out}${errors}`.match(pattern)?.length, living, `${args.join(' ')}: ${out}${errors}`);
-    if (!back) assert.match(errors, trio.endpoint(dead));
+    if (!back) assert.match(errors, cluster.endpoint(killedId));
     return out;
   };
   await ask(['endpoint', 'health'], /is healthy/g);
@@ -242,10 +245,10 @@ async function everyLookAtNodes(back: boolean): Promise<void> {
   assert.is(new Set(hashes.match(/, \d+/g)).size, 1, hashes);
   const members = await all.lines(['member', 'list']);
   assert.is(members.length, 3);
-  for (const endpoint of trio.endpoints) assert.match(text(members), `http://${endpoint}, false`);
+  for (const endpoint of cluster.endpoints) assert.match(text(members), `http://${endpoint}, false`);
 }
 
-async function everyChangeOfNodes(): Promise<void> {
+async function checkAdminCommands(): Promise<void> {
   assert.equal(await all.lines(['alarm', 'list']), ['']);
   assert.equal(await all.lines(['alarm', 'disarm']), ['']);
   const [first, other] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`) as [string, string];
@@ -259,8 +262,8 @@ async function everyChangeOfNodes(): Promise<void> {
   assert.is((await all.lines(['member', 'list'])).length, 3);
   // `move-leader` queries each endpoint in turn and `snapshot save` uses only one. Both fail on a dead
   // endpoint, as they do against etcd.
-  const leader = await trio.leader();
-  const next = [1, 2, 3].find((one) => one !== leader && one !== dead)!;
+  const leader = await cluster.leader();
+  const next = [1, 2, 3].find((one) => one !== leader && one !== killedId)!;
   assert.match(
     text(await survivors.lines(['move-leader', String(next)])),
     `Leadership transferred from ${leader} to ${next}`,

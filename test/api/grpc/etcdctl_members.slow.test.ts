@@ -5,46 +5,48 @@
 // needs: etcdctl
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
-import { endAll, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { killAll, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { freePort, freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
-import { Etcdctl, Trio } from './etcdctl.ts';
+import { Etcdctl, ThreeNodeCluster } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcdctl']);
 
-let trio: Trio;
+let cluster: ThreeNodeCluster;
 let all: Etcdctl;
 
-const at = (endpoints: readonly string[]): Etcdctl =>
+const etcdctlFor = (endpoints: readonly string[]): Etcdctl =>
   new Etcdctl(binaries!.etcdctl, endpoints, ['--command-timeout', '25s']);
 
 /** Asserts that peers can reach node `id`: stops another node, so that the quorum needs `id`, then writes. */
-async function neededAndFound(id: number, value: string): Promise<void> {
+async function assertPeerReachable(id: number, value: string): Promise<void> {
   const other = [1, 2, 3].find((one) => one !== id)!;
-  await trio.end(other);
-  const both = at(trio.others(other));
+  await cluster.stopNode(other);
+  const both = etcdctlFor(cluster.otherEndpoints(other));
   await eventually('a write through two', async () =>
     (await both.run(['put', 'moved', value])).status === 0 ? true : undefined,
   );
-  assert.equal(await at([trio.endpoint(id)]).lines(['get', 'moved', '--print-value-only']), [value]);
-  await trio.begin(other);
-  await trio.leader();
+  assert.equal(await etcdctlFor([cluster.endpoint(id)]).lines(['get', 'moved', '--print-value-only']), [
+    value,
+  ]);
+  await cluster.startNode(other);
+  await cluster.leader();
 }
 
-async function listed(id: number): Promise<string> {
+async function memberListLine(id: number): Promise<string> {
   const line = (await all.lines(['member', 'list'])).find((one) => one.startsWith(`${id},`));
   return /, http:\/\/127\.0\.0\.1:(\d+), /.exec(line ?? '')?.[1] ?? `no member ${id}`;
 }
 
 if (binaries !== undefined) {
   test('a follower moves: stopped, updated, and started at its new address', async () => {
-    trio = await Trio.start();
-    all = at(trio.endpoints);
-    const leader = await trio.leader();
+    cluster = await ThreeNodeCluster.start();
+    all = etcdctlFor(cluster.endpoints);
+    const leader = await cluster.leader();
     const id = [1, 2, 3].find((one) => one !== leader)!;
     const port = await freePort();
-    await trio.end(id);
+    await cluster.stopNode(id);
     await all.lines(['put', 'while', 'away']);
     const [said] = await all.lines([
       'member',
@@ -54,39 +56,41 @@ if (binaries !== undefined) {
       `http://127.0.0.1:${port}`,
     ]);
     assert.match(said!, new RegExp(`^Member\\s+${id} updated in cluster`));
-    trio.moved(id, port);
-    await trio.begin(id);
-    await trio.leader();
-    assert.equal(await at([trio.endpoint(id)]).lines(['get', 'while', '--print-value-only']), ['away']);
-    assert.is(await listed(id), String(port));
-    await neededAndFound(id, 'follower');
+    cluster.setPeerPort(id, port);
+    await cluster.startNode(id);
+    await cluster.leader();
+    assert.equal(await etcdctlFor([cluster.endpoint(id)]).lines(['get', 'while', '--print-value-only']), [
+      'away',
+    ]);
+    assert.is(await memberListLine(id), String(port));
+    await assertPeerReachable(id, 'follower');
   });
 
   test('the leader moves: updated while it leads, then started at its new address', async () => {
-    const id = await trio.leader();
+    const id = await cluster.leader();
     const port = await freePort();
     await all.lines(['member', 'update', String(id), '--peer-urls', `http://127.0.0.1:${port}`]);
     assert.equal(await all.lines(['put', 'still', 'led']), ['OK']);
-    trio.moved(id, port);
-    await trio.end(id, 'SIGKILL');
-    await trio.begin(id);
-    await trio.leader();
-    assert.is(await listed(id), String(port));
-    await neededAndFound(id, 'leader');
+    cluster.setPeerPort(id, port);
+    await cluster.stopNode(id, 'SIGKILL');
+    await cluster.startNode(id);
+    await cluster.leader();
+    assert.is(await memberListLine(id), String(port));
+    await assertPeerReachable(id, 'leader');
   });
 
   test('a member that is at its new address already is found once it is updated', async () => {
-    const leader = await trio.leader();
+    const leader = await cluster.leader();
     const id = [1, 2, 3].find((one) => one !== leader)!;
     const port = await freePort();
-    await trio.end(id);
-    trio.moved(id, port);
-    await trio.begin(id);
+    await cluster.stopNode(id);
+    cluster.setPeerPort(id, port);
+    await cluster.startNode(id);
     // The moved node receives no responses from its peers, so it cannot forward the update.
-    const others = at(trio.others(id));
+    const others = etcdctlFor(cluster.otherEndpoints(id));
     await others.lines(['member', 'update', String(id), '--peer-urls', `http://127.0.0.1:${port}`]);
-    await trio.leader();
-    await neededAndFound(id, 'late');
+    await cluster.leader();
+    await assertPeerReachable(id, 'late');
   });
 
   test('a member that etcdctl has added joins, and is promoted', async () => {
@@ -101,7 +105,7 @@ if (binaries !== undefined) {
       data: `${temporaryDirectory()}/node-4`,
       clientPort,
       peerPort,
-      args: ['--join', trio.endpoint(1), '--learner', '--etcd-listen', 'none'],
+      args: ['--join', cluster.endpoint(1), '--learner', '--etcd-listen', 'none'],
     });
     assert.is(node.id.toString(16), id);
     await eventually('the vote', async () =>
@@ -112,7 +116,7 @@ if (binaries !== undefined) {
       `${id}, started, node-${node.id}, http://127.0.0.1:${peerPort}, http://${node.endpoint}, false`,
     );
     assert.match((await all.run(['member', 'promote', id!])).errors, 'can only promote a learner member');
-    assert.equal(await at([node.endpoint]).lines(['get', 'while', '--print-value-only']), ['away']);
+    assert.equal(await etcdctlFor([node.endpoint]).lines(['get', 'while', '--print-value-only']), ['away']);
     await all.lines(['member', 'remove', id!]);
     assert.is((await node.command.ended).status, 0);
   });
@@ -130,10 +134,10 @@ if (binaries !== undefined) {
     assert.match(out, /(PASS: Approximate|FAIL: .*) .*[\d.]+ MB/, out + errors);
     assert.not.match(out, /ERROR|too many errors/, out + errors);
     assert.equal(await all.lines(['get', '--prefix', '/etcdctl-check-datascale/']), ['']);
-    await trio.stop();
+    await cluster.stop();
   });
 
-  test.after(endAll);
+  test.after(killAll);
 }
 
 test.run();

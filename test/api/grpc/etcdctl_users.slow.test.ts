@@ -5,39 +5,43 @@
 // needs: etcdctl
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
-import { endAll } from '../../end_to_end/processes.ts';
+import { killAll } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
-import { Etcdctl, interrupted, type Running, seen, Trio } from './etcdctl.ts';
+import { Etcdctl, type EtcdctlProcess, interrupt, ThreeNodeCluster, waitForOutput } from './etcdctl.ts';
 
 const ROOT = ['--user', 'root:secret'];
 const JOE = ['--user', 'joe', '--password', 'pw'];
-const KEPT_SECONDS = 6;
+const LEASE_TTL_SECONDS = 6;
 const binaries = requireBinaries(['etcdctl']);
 
-let trio: Trio;
-let dead: number;
+let cluster: ThreeNodeCluster;
+let killedId: number;
 /** The node that will be killed is the first endpoint. */
-let nobody: Etcdctl;
+let anonymous: Etcdctl;
 let root: Etcdctl;
 let joe: Etcdctl;
 
-const as = (flags: readonly string[], endpoints = [...trio.endpoints]): Etcdctl =>
+const etcdctlAs = (flags: readonly string[], endpoints = [...cluster.endpoints]): Etcdctl =>
   new Etcdctl(binaries!.etcdctl, endpoints, [...flags, '--command-timeout', '25s']);
-const keepAlives = ({ out }: Running): number => out().match(/keepalived/g)?.length ?? 0;
+const keepAlives = ({ out }: EtcdctlProcess): number => out().match(/keepalived/g)?.length ?? 0;
 
 if (binaries !== undefined) {
   test('the first user and the first rights', async () => {
-    trio = await Trio.start();
-    dead = await trio.leader();
-    const endpoints = [trio.endpoint(dead), ...trio.others(dead)];
-    [nobody, root, joe] = [as([], endpoints), as(ROOT, endpoints), as(JOE, endpoints)];
-    assert.match(await nobody.failure(['auth', 'enable']), 'etcdserver: root user does not exist');
-    assert.equal(await nobody.lines(['user', 'add', 'root', '--interactive=false'], 'secret\n'), [
+    cluster = await ThreeNodeCluster.start();
+    killedId = await cluster.leader();
+    const endpoints = [cluster.endpoint(killedId), ...cluster.otherEndpoints(killedId)];
+    [anonymous, root, joe] = [
+      etcdctlAs([], endpoints),
+      etcdctlAs(ROOT, endpoints),
+      etcdctlAs(JOE, endpoints),
+    ];
+    assert.match(await anonymous.failure(['auth', 'enable']), 'etcdserver: root user does not exist');
+    assert.equal(await anonymous.lines(['user', 'add', 'root', '--interactive=false'], 'secret\n'), [
       'User root created',
     ]);
     // When the server reports that the root role is missing, etcdctl creates and grants it.
-    assert.equal(await nobody.lines(['auth', 'enable']), ['Authentication Enabled']);
+    assert.equal(await anonymous.lines(['auth', 'enable']), ['Authentication Enabled']);
     assert.equal(await root.lines(['role', 'list']), ['root']);
     assert.match((await root.lines(['user', 'get', 'root'])).join('\n'), 'Roles: root');
     for (const verb of [
@@ -46,8 +50,11 @@ if (binaries !== undefined) {
       ['user', 'list'],
       ['compaction', '1'],
     ])
-      assert.match(await nobody.failure(verb), 'etcdserver: user name is empty');
-    assert.match(await as(['--user', 'root:wrong']).failure(['get', 'a']), 'invalid user ID or password');
+      assert.match(await anonymous.failure(verb), 'etcdserver: user name is empty');
+    assert.match(
+      await etcdctlAs(['--user', 'root:wrong']).failure(['get', 'a']),
+      'invalid user ID or password',
+    );
 
     assert.equal(await root.lines(['user', 'add', 'joe:pw']), ['User joe created']);
     assert.match(await joe.failure(['put', 'pub/a', '1']), 'etcdserver: permission denied');
@@ -63,36 +70,36 @@ if (binaries !== undefined) {
   });
 
   test('the leader dies while rights are enforced: who was let in goes on, and the others stay outside', async () => {
-    const [line] = await joe.lines(['lease', 'grant', String(KEPT_SECONDS)]);
+    const [line] = await joe.lines(['lease', 'grant', String(LEASE_TTL_SECONDS)]);
     const lease = /^lease ([0-9a-f]+)/.exec(line!)![1]!;
     await joe.lines(['put', 'pub/kept', 'alive', '--lease', lease]);
-    const watcher = joe.running(['watch', '--prefix', 'pub/']);
-    const keeper = joe.running(['lease', 'keep-alive', lease]);
-    const holder = joe.running(['lock', 'pub/lock']);
-    const leading = joe.running(['elect', 'pub/post', 'joe']);
-    await seen('the lock', holder, /^pub\/lock\/[0-9a-f]+\n/);
-    await seen('the post', leading, /^pub\/post\/[0-9a-f]+\njoe\n/);
+    const watcher = joe.runInBackground(['watch', '--prefix', 'pub/']);
+    const keeper = joe.runInBackground(['lease', 'keep-alive', lease]);
+    const holder = joe.runInBackground(['lock', 'pub/lock']);
+    const leading = joe.runInBackground(['elect', 'pub/post', 'joe']);
+    await waitForOutput('the lock', holder, /^pub\/lock\/[0-9a-f]+\n/);
+    await waitForOutput('the post', leading, /^pub\/post\/[0-9a-f]+\njoe\n/);
     await eventually('the watch', async () => {
       if (watcher.out().includes('ready')) return true;
       await joe.lines(['put', 'pub/ready', '']);
       return undefined;
     });
-    await seen('the lease to be kept', keeper, /keepalived/);
+    await waitForOutput('the lease to be kept', keeper, /keepalived/);
 
-    await trio.end(dead, 'SIGKILL');
+    await cluster.stopNode(killedId, 'SIGKILL');
     const kept = keepAlives(keeper);
     await eventually('a write', async () =>
       (await joe.run(['put', 'pub/first', ''])).status === 0 ? true : undefined,
     );
     await joe.lines(['put', 'pub/after', 'a']);
-    await seen('what came after', watcher, /PUT\npub\/after\na\n/);
+    await waitForOutput('what came after', watcher, /PUT\npub\/after\na\n/);
     await eventually('the lease to be kept again', () => (keepAlives(keeper) >= kept + 3 ? true : undefined));
     assert.equal(await joe.lines(['get', 'pub/kept', '--print-value-only']), ['alive']);
-    assert.match(await nobody.failure(['get', 'pub/after']), 'etcdserver: user name is empty');
+    assert.match(await anonymous.failure(['get', 'pub/after']), 'etcdserver: user name is empty');
     assert.match(await joe.failure(['get', 'private']), 'etcdserver: permission denied');
     for (const running of [watcher, keeper, holder, leading]) {
       assert.is(running.child.exitCode, null, running.errors());
-      await interrupted(running);
+      await interrupt(running);
     }
     await joe.lines(['lease', 'revoke', lease]);
   });
@@ -106,34 +113,34 @@ if (binaries !== undefined) {
     await root.lines(['user', 'grant-role', 'joe', 'reader']);
     await root.lines(['role', 'revoke-permission', 'writer', 'pub/', '--prefix']);
     assert.match(await joe.failure(['put', 'pub/a', '2']), 'etcdserver: permission denied');
-    await trio.begin(dead);
-    await trio.leader();
-    const there = [trio.endpoint(dead)];
-    assert.match(await as([], there).failure(['get', 'private']), 'etcdserver: user name is empty');
-    assert.equal(await as(JOE, there).lines(['get', 'private']), ['']);
-    assert.match(await as(JOE, there).failure(['get', 'pub/a']), 'etcdserver: permission denied');
-    await as(ROOT, there).lines(['user', 'revoke-role', 'joe', 'reader']);
+    await cluster.startNode(killedId);
+    await cluster.leader();
+    const there = [cluster.endpoint(killedId)];
+    assert.match(await etcdctlAs([], there).failure(['get', 'private']), 'etcdserver: user name is empty');
+    assert.equal(await etcdctlAs(JOE, there).lines(['get', 'private']), ['']);
+    assert.match(await etcdctlAs(JOE, there).failure(['get', 'pub/a']), 'etcdserver: permission denied');
+    await etcdctlAs(ROOT, there).lines(['user', 'revoke-role', 'joe', 'reader']);
     assert.match(await joe.failure(['get', 'private']), 'etcdserver: permission denied');
-    await as(ROOT, there).lines(['user', 'delete', 'joe']);
-    await as(ROOT, there).lines(['role', 'delete', 'reader']);
+    await etcdctlAs(ROOT, there).lines(['user', 'delete', 'joe']);
+    await etcdctlAs(ROOT, there).lines(['role', 'delete', 'reader']);
     assert.match(await joe.failure(['get', 'private']), 'invalid user ID or password');
   });
 
   test('rights are given up, and enforced again', async () => {
     assert.equal(await root.lines(['auth', 'disable']), ['Authentication Disabled']);
-    assert.equal(await nobody.lines(['get', 'pub/a']), ['pub/a', '1']);
+    assert.equal(await anonymous.lines(['get', 'pub/a']), ['pub/a', '1']);
     // With authentication disabled, a client that still sends its password is accepted.
     assert.equal(await root.lines(['get', 'pub/a']), ['pub/a', '1']);
-    assert.equal(await nobody.lines(['auth', 'enable']), ['Authentication Enabled']);
-    assert.match(await nobody.failure(['get', 'pub/a']), 'etcdserver: user name is empty');
+    assert.equal(await anonymous.lines(['auth', 'enable']), ['Authentication Enabled']);
+    assert.match(await anonymous.failure(['get', 'pub/a']), 'etcdserver: user name is empty');
     assert.equal(await root.lines(['auth', 'disable']), ['Authentication Disabled']);
-    await nobody.lines(['user', 'delete', 'root']);
-    await nobody.lines(['role', 'delete', 'root']);
-    assert.match(await nobody.failure(['auth', 'enable']), 'etcdserver: root user does not exist');
-    await trio.stop();
+    await anonymous.lines(['user', 'delete', 'root']);
+    await anonymous.lines(['role', 'delete', 'root']);
+    assert.match(await anonymous.failure(['auth', 'enable']), 'etcdserver: root user does not exist');
+    await cluster.stop();
   });
 
-  test.after(endAll);
+  test.after(killAll);
 }
 
 test.run();

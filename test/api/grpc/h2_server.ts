@@ -63,7 +63,7 @@ export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Se
     const connection = new Http2Connection(socket, {
       limits: { ...TEST_LIMITS, ...options.limits },
       ports,
-      answers: answers.connect(undefined, (reason) => connection.closeStalled(reason)),
+      responseBudget: answers.connect(undefined, (reason) => connection.closeStalled(reason)),
       request(stream, head, end) {
         const request: TestRequest = { stream, head, body: Buffer.alloc(0), aborted: false };
         requests.push(request);
@@ -132,14 +132,14 @@ export class RawClient {
   readonly frames: RawFrame[] = [];
   ended = false;
   readonly socket: Socket;
-  #rest: Buffer = Buffer.alloc(0);
+  #unparsed: Buffer = Buffer.alloc(0);
   #wake: (() => void) | undefined;
 
   constructor(port: number) {
     this.socket = connect(port, '127.0.0.1');
     this.socket.on('data', (chunk: Buffer) => {
-      this.#rest = Buffer.concat([this.#rest, chunk]);
-      this.#cut();
+      this.#unparsed = Buffer.concat([this.#unparsed, chunk]);
+      this.#parseFrames();
       this.#wake?.();
     });
     this.socket.on('close', () => {
@@ -188,17 +188,17 @@ export class RawClient {
     this.socket.destroy();
   }
 
-  #cut(): void {
-    while (this.#rest.length >= 9) {
-      const end = 9 + this.#rest.readUIntBE(0, 3);
-      if (this.#rest.length < end) return;
+  #parseFrames(): void {
+    while (this.#unparsed.length >= 9) {
+      const end = 9 + this.#unparsed.readUIntBE(0, 3);
+      if (this.#unparsed.length < end) return;
       this.frames.push({
-        type: this.#rest[3]!,
-        flags: this.#rest[4]!,
-        streamId: this.#rest.readUInt32BE(5),
-        payload: this.#rest.subarray(9, end),
+        type: this.#unparsed[3]!,
+        flags: this.#unparsed[4]!,
+        streamId: this.#unparsed.readUInt32BE(5),
+        payload: this.#unparsed.subarray(9, end),
       });
-      this.#rest = this.#rest.subarray(end);
+      this.#unparsed = this.#unparsed.subarray(end);
     }
   }
 }

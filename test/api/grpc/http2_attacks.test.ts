@@ -22,7 +22,7 @@ const STREAM_CLOSED = 5;
 const FRAME_SIZE_ERROR = 6;
 const REFUSED_STREAM = 7;
 const COMPRESSION_ERROR = 9;
-const CALM = 11;
+const ENHANCE_YOUR_CALM = 11;
 
 const DATA = 0;
 const HEADERS = 1;
@@ -47,7 +47,7 @@ const setting = (id: number, value: number): Buffer =>
 const withFields = (fields: readonly (readonly [string, string])[], end = true): Buffer =>
   rawFrame(HEADERS, END_HEADERS | (end ? END_STREAM : 0), 1, literalBlock(fields));
 
-async function serves(server: H2Server): Promise<void> {
+async function assertStillServing(server: H2Server): Promise<void> {
   const client = new RawClient(server.port);
   client.send(rawPreface, request(1));
   const frame = await client.frame(HEADERS, 1);
@@ -170,7 +170,7 @@ test('mistakes that cost the connection are answered with GOAWAY and their reaso
     assert.is(await client.goAwayReason(), reason, what);
     client.close();
   }
-  await serves(server);
+  await assertStillServing(server);
   await server.close();
 });
 
@@ -216,7 +216,7 @@ const STREAM_ERRORS: readonly (readonly [what: string, reason: number, ...bytes:
   ['PRIORITY of 4 bytes', FRAME_SIZE_ERROR, request(1, false), rawFrame(PRIORITY, 0, 1, Buffer.alloc(4))],
   [
     'headers that are too many',
-    CALM,
+    ENHANCE_YOUR_CALM,
     withFields([...REQUEST_FIELDS, ...Array.from({ length: 400 }, () => ['x', '1'.repeat(20)] as const)]),
   ],
 ];
@@ -274,9 +274,9 @@ test('a header block in several frames is put together; too many or too long one
     const flood = new RawClient(server.port);
     flood.send(rawPreface, rawFrame(HEADERS, 0, 1, block));
     for (let i = 0; i < 20; i++) flood.send(rawFrame(CONTINUATION, 0, 1, part));
-    assert.is(await flood.goAwayReason(), CALM);
+    assert.is(await flood.goAwayReason(), ENHANCE_YOUR_CALM);
   }
-  await serves(server);
+  await assertStillServing(server);
   await server.close();
 });
 
@@ -322,13 +322,13 @@ async function flood(server: H2Server, begin: Buffer, frames: (i: number) => Buf
   return reason;
 }
 
-const none = Buffer.alloc(0);
+const noBytes = Buffer.alloc(0);
 
 test('rapid resets end the connection', async () => {
   const server = await startH2Server({ answer: () => undefined });
   const frames = (i: number): Buffer =>
     Buffer.concat([request(2 * i + 1, false), rawFrame(RST, 0, 2 * i + 1, u32(8))]);
-  assert.is(await flood(server, none, frames, 5_000), CALM);
+  assert.is(await flood(server, noBytes, frames, 5_000), ENHANCE_YOUR_CALM);
   assert.equal(server.met, ['too many streams were reset']);
   assert.ok(server.requests.length < 2_000, `${server.requests.length} requests were begun`);
   await server.close();
@@ -337,17 +337,17 @@ test('rapid resets end the connection', async () => {
 test('floods of pings, settings, empty data, priorities, unknown frames and windows end the connection', async () => {
   const server = await startH2Server();
   const floods: readonly (readonly [string, Buffer, (i: number) => Buffer])[] = [
-    ['ping', none, () => rawFrame(PING, 0, 0, Buffer.alloc(8))],
-    ['settings', none, () => setting(3, 1)],
+    ['ping', noBytes, () => rawFrame(PING, 0, 0, Buffer.alloc(8))],
+    ['settings', noBytes, () => setting(3, 1)],
     ['empty data', request(1, false), () => rawFrame(DATA, 0, 1)],
-    ['priority', none, () => rawFrame(PRIORITY, 0, 1, Buffer.alloc(5))],
-    ['unknown', none, () => rawFrame(111, 0, 0)],
-    ['window', none, () => rawFrame(WINDOW, 0, 0, u32(1))],
+    ['priority', noBytes, () => rawFrame(PRIORITY, 0, 1, Buffer.alloc(5))],
+    ['unknown', noBytes, () => rawFrame(111, 0, 0)],
+    ['window', noBytes, () => rawFrame(WINDOW, 0, 0, u32(1))],
   ];
   for (const [what, begin, frames] of floods) {
-    assert.is(await flood(server, begin, frames, 2_000_000), CALM, what);
+    assert.is(await flood(server, begin, frames, 2_000_000), ENHANCE_YOUR_CALM, what);
   }
-  await serves(server);
+  await assertStillServing(server);
   await server.close();
 });
 
@@ -373,7 +373,7 @@ test('what is no HTTP/2 at all', async () => {
   const client = new RawClient(server.port);
   client.send(Buffer.from('PRI * HTTP/2.0\r\n\r\nSX\r\n\r\n'));
   assert.is(await client.goAwayReason(), PROTOCOL_ERROR);
-  await serves(server);
+  await assertStillServing(server);
   await server.close();
 });
 

@@ -17,13 +17,13 @@ import {
   u32,
 } from './h2_server.ts';
 
-interface Answer {
+interface H2Response {
   readonly status: number;
   readonly body: Buffer;
   readonly trailers: Record<string, unknown>;
 }
 
-function answerOf(stream: ClientHttp2Stream): Promise<Answer> {
+function readResponse(stream: ClientHttp2Stream): Promise<H2Response> {
   return new Promise((resolve, reject) => {
     const parts: Buffer[] = [];
     let status = 0;
@@ -43,10 +43,10 @@ function answerOf(stream: ClientHttp2Stream): Promise<Answer> {
 function send(session: ClientHttp2Session, body: Uint8Array, headers: Record<string, string> = {}) {
   const stream = session.request({ ':method': 'POST', ':path': '/x', ...headers });
   stream.end(body);
-  return answerOf(stream);
+  return readResponse(stream);
 }
 
-const closed = (session: ClientHttp2Session): Promise<void> =>
+const closeSession = (session: ClientHttp2Session): Promise<void> =>
   new Promise((resolve) => session.close(() => resolve()));
 
 test('bodies from nothing to several windows come back as they were', async () => {
@@ -58,7 +58,7 @@ test('bodies from nothing to several windows come back as they were', async () =
     assert.is(answer.status, 200);
     assert.ok(answer.body.equals(body), `${size} bytes`);
   }
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 
@@ -71,7 +71,7 @@ test('many streams at once, each with its own answer', async () => {
   answers.forEach(({ body }, i) => {
     assert.ok(body.equals(Buffer.alloc(i * 100, i)));
   });
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 
@@ -84,7 +84,7 @@ test('a client with small windows and frames gets everything', async () => {
   answers.forEach(({ body }, i) => {
     assert.ok(body.equals(bodies[i]!));
   });
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 
@@ -107,7 +107,7 @@ test('data, then trailers, also when the data has to wait for the window', async
     assert.is(answer.trailers['x-last'], 'done');
     assert.is(answer.trailers['x-empty'], '');
   }
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 
@@ -127,7 +127,7 @@ test('header values of all bytes that clients may send, long ones, and many', as
   const many = Object.fromEntries(Array.from({ length: 150 }, (_, i) => [`x-${i}`, 'v'.repeat(40)]));
   await send(session, Buffer.from('x'), many);
   assert.is(server.requests.at(-1)!.head.fields.indexOf('x-149') > 0, true);
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 
@@ -162,7 +162,7 @@ test('an answer that a client does not want to read is given up alone', async ()
   assert.is(await failed, constants.NGHTTP2_ENHANCE_YOUR_CALM);
   assert.is(connection.sender.hasWaiting, false, 'what waited is gone');
   assert.is((await send(session, Buffer.from('after'))).body.toString(), 'after');
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 
@@ -197,10 +197,10 @@ test('an answer before the request has ended ends the stream, and the connection
   const session = connect(`http://127.0.0.1:${server.port}`);
   const stream = session.request({ ':method': 'POST', ':path': '/early' });
   stream.write('much more would follow');
-  const answer = await answerOf(stream);
+  const answer = await readResponse(stream);
   assert.is(answer.body.toString(), 'no');
   assert.is((await send(session, Buffer.from('next'))).body.toString(), 'next');
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 
@@ -250,7 +250,7 @@ test('a receiver that fills its stream is told when there is room again', async 
   const answer = await send(session, Buffer.from('go'));
   assert.is(answer.body.length, 40 * part.length);
   assert.ok(told > 2, `told ${told} times`);
-  await closed(session);
+  await closeSession(session);
   await server.close();
 });
 

@@ -22,26 +22,31 @@ const PING = 6;
 const WINDOW = 8;
 const END = 5;
 const CANCEL = 8;
-const AT_ONCE = 200;
+const CONCURRENCY = 200;
 
 const block = literalBlock(REQUEST_FIELDS);
 
 /**
- * Sends `count` requests, `AT_ONCE` at a time, and returns the number of responses. `after` returns the
+ * Sends `count` requests, `CONCURRENCY` at a time, and returns the number of responses. `after` returns the
  * frames to send after each response.
  */
-async function work(server: H2Server, count: number, after: (id: number) => Buffer[]): Promise<number> {
+async function sendRequests(
+  server: H2Server,
+  count: number,
+  after: (id: number) => Buffer[],
+): Promise<number> {
   const client = new RawClient(server.port);
   client.send(rawPreface);
   let answered = 0;
-  for (let first = 1; first < 2 * count && !client.ended; first += 2 * AT_ONCE) {
-    const ids = Array.from({ length: AT_ONCE }, (_, i) => first + 2 * i);
+  for (let first = 1; first < 2 * count && !client.ended; first += 2 * CONCURRENCY) {
+    const ids = Array.from({ length: CONCURRENCY }, (_, i) => first + 2 * i);
     client.frames.length = 0;
     client.send(...ids.map((id) => rawFrame(HEADERS, END, id, block)));
-    const isAnswered = (): boolean => client.frames.filter(({ type }) => type === HEADERS).length === AT_ONCE;
+    const isAnswered = (): boolean =>
+      client.frames.filter(({ type }) => type === HEADERS).length === CONCURRENCY;
     await client.until(() => (isAnswered() ? true : undefined));
     if (client.ended) break;
-    answered += AT_ONCE;
+    answered += CONCURRENCY;
     client.send(...ids.flatMap(after));
   }
   client.close();
@@ -49,20 +54,20 @@ async function work(server: H2Server, count: number, after: (id: number) => Buff
 }
 
 test('two window updates and a ping for each call, at any speed', async () => {
-  const server = await startH2Server({ limits: { maxStreams: AT_ONCE } });
+  const server = await startH2Server({ limits: { maxStreams: CONCURRENCY } });
   const after = (id: number): Buffer[] => [
     rawFrame(WINDOW, 0, 0, u32(100)),
     rawFrame(WINDOW, 0, id, u32(100)),
     rawFrame(PING, 0, 0, Buffer.alloc(8)),
   ];
-  assert.is(await work(server, 30_000, after), 30_000);
+  assert.is(await sendRequests(server, 30_000, after), 30_000);
   assert.equal(server.met, []);
   await server.close();
 });
 
 test('streams that are ended by the client once it has its answer', async () => {
   const server = await startH2Server({
-    limits: { maxStreams: AT_ONCE },
+    limits: { maxStreams: CONCURRENCY },
     // Respond but leave the stream open, as a keep-alive stream does.
     answer({ stream }) {
       stream.headers(200, [], false);
@@ -72,7 +77,7 @@ test('streams that are ended by the client once it has its answer', async () => 
     },
   });
   const after = (id: number): Buffer[] => [rawFrame(RST, 0, id, u32(CANCEL)), rawFrame(WINDOW, 0, 0, u32(2))];
-  assert.is(await work(server, 10_000, after), 10_000);
+  assert.is(await sendRequests(server, 10_000, after), 10_000);
   assert.equal(server.met, []);
   await server.close();
 });

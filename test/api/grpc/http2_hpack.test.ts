@@ -11,7 +11,7 @@ import { test } from '../../suite.ts';
 const LIMITS = { maxTableBytes: 4096, maxListBytes: 16 * 1024 };
 const hex = (text: string): Buffer => Buffer.from(text.replace(/\s/g, ''), 'hex');
 
-function refused(block: Buffer, decoder = new HeaderDecoder(LIMITS)): boolean {
+function isRejected(block: Buffer, decoder = new HeaderDecoder(LIMITS)): boolean {
   try {
     decoder.decode(block);
     return false;
@@ -71,9 +71,9 @@ test('a size of the table that is too large, or stands inside a block, is refuse
   assert.is(decoder.tableBytes, 38);
   decoder.decode(hex('20'));
   assert.is(decoder.tableBytes, 0);
-  assert.ok(refused(hex('be'), decoder));
-  assert.ok(refused(hex('3fe2 1f')));
-  assert.ok(refused(hex('82 20')));
+  assert.ok(isRejected(hex('be'), decoder));
+  assert.ok(isRejected(hex('3fe2 1f')));
+  assert.ok(isRejected(hex('82 20')));
 });
 
 test('blocks that are cut off, and indexes of nothing', () => {
@@ -87,7 +87,7 @@ test('blocks that are cut off, and indexes of nothing', () => {
     '40ff',
     'ffffff ffff ffff ffff ff7f',
   ]) {
-    assert.ok(refused(hex(block)), block);
+    assert.ok(isRejected(hex(block)), block);
   }
 });
 

@@ -34,7 +34,7 @@ test.after(async () => {
   rmSync(path, { recursive: true });
 });
 
-interface Shown {
+interface RangeSummary {
   readonly keys: string[];
   /** One character for each intact value. */
   readonly values: string;
@@ -58,8 +58,8 @@ const letterOf = (value: Buffer): string =>
       ? String.fromCharCode(value[0]!)
       : '?';
 
-async function overJson(request: Partial<RangeRequest>): Promise<Shown> {
-  const { key, range_end, ...rest } = { ...everything(), ...request };
+async function rangeOverJson(request: Partial<RangeRequest>): Promise<RangeSummary> {
+  const { key, range_end, ...rest } = { ...fullRange(), ...request };
   const answer = await post('range', {
     ...rest,
     key: base64(String(key)),
@@ -76,12 +76,12 @@ async function overJson(request: Partial<RangeRequest>): Promise<Shown> {
   };
 }
 
-const everything = (): Partial<RangeRequest> => ({ key: Buffer.from('k/'), range_end: Buffer.from('k0') });
+const fullRange = (): Partial<RangeRequest> => ({ key: Buffer.from('k/'), range_end: Buffer.from('k0') });
 
 /** @param slowMs How long the client pauses after each chunk. */
-async function overGrpc(request: Partial<RangeRequest>, slowMs = 0): Promise<Shown> {
+async function rangeOverGrpc(request: Partial<RangeRequest>, slowMs = 0): Promise<RangeSummary> {
   const out = new ByteOutput();
-  RangeRequest.encode(out, RangeRequest.create({ ...everything(), ...request }));
+  RangeRequest.encode(out, RangeRequest.create({ ...fullRange(), ...request }));
   const prefix = Buffer.alloc(5);
   prefix.writeUInt32BE(out.length, 1);
   const session = connectHttp2(`http://${server.etcdAddress}`);
@@ -115,8 +115,8 @@ async function overGrpc(request: Partial<RangeRequest>, slowMs = 0): Promise<Sho
 }
 
 for (const [name, range] of [
-  ['gRPC', overGrpc],
-  ['JSON', overJson],
+  ['gRPC', rangeOverGrpc],
+  ['JSON', rangeOverJson],
 ] as const) {
   test(`${name}: all there is, up to a limit, downwards, and what filters let through`, async () => {
     const keys = Array.from({ length: RECORDS }, (_, i) => keyOf(i));
@@ -135,8 +135,8 @@ for (const [name, range] of [
 }
 
 test('a slow client gets the state of its first moment, whatever is written meanwhile', async () => {
-  const { revision } = await overGrpc({ limit: 1 });
-  const slow = overGrpc({}, 20);
+  const { revision } = await rangeOverGrpc({ limit: 1 });
+  const slow = rangeOverGrpc({}, 20);
   for (let i = 0; i < 20; i++) {
     await put(keyOf(RECORDS - 1 - i), 'x'.repeat(MIB));
     await sleep(10);
@@ -162,7 +162,7 @@ test('a delete of more keys than a command may remove', async () => {
   const { header, count } = JSON.parse(await (await post('range', { ...range, count_only: true })).text());
   assert.is(count, undefined, 'none is left');
   assert.is(answer.header.revision, header.revision);
-  assert.equal((await overJson({ key: Buffer.from('e'), range_end: Buffer.from('f') })).keys, ['e']);
+  assert.equal((await rangeOverJson({ key: Buffer.from('e'), range_end: Buffer.from('f') })).keys, ['e']);
 });
 
 test.run();

@@ -44,7 +44,7 @@ function typesOf(...modules: readonly object[]): AnyType[] {
 const types = typesOf(kv, watch, lease, cluster, auth);
 const KINDS: Readonly<Record<string, string>> = { bigInt64: 'int64', bigUint64: 'uint64' };
 /** Fields that are newer than the reference .proto files. */
-const NEWER = new Set([
+const NEWER_FIELDS = new Set([
   'etcdserverpb.AuthUserAddRequest.hashedPassword',
   'etcdserverpb.AuthUserChangePasswordRequest.hashedPassword',
 ]);
@@ -56,7 +56,7 @@ test('every field has the number, the type and the place that etcd gives it, and
     const theirs = root.lookupType(type.name);
     for (const field of type.fields) {
       const name = `${type.name}.${field.name}`;
-      if (NEWER.has(name)) continue;
+      if (NEWER_FIELDS.has(name)) continue;
       const their = theirs.fields[field.name];
       assert.ok(their, name);
       assert.is(field.number, their.id, name);
@@ -148,13 +148,13 @@ function encoded(type: AnyType, message: GenericMessage): Buffer {
   return out.copyFrom(0);
 }
 
-const arbitraryOfAny = fc
+const anyMessageArbitrary = fc
   .constantFrom(...types)
   .chain((type) => arbitrary(type).map((message) => ({ type, message })));
 
 test('what is encoded is decoded to the same, by us', () => {
   fc.assert(
-    fc.property(arbitraryOfAny, ({ type, message }) => {
+    fc.property(anyMessageArbitrary, ({ type, message }) => {
       assert.equal(type.decode(encoded(type, message)), type.create(message));
     }),
     { numRuns: 2_000 },
@@ -163,8 +163,11 @@ test('what is encoded is decoded to the same, by us', () => {
 
 test('and protobufjs reads and writes the same bytes', () => {
   fc.assert(
-    fc.property(arbitraryOfAny, ({ type, message }) => {
-      if (type.name.startsWith('v3') || type.fields.some(({ name }) => NEWER.has(`${type.name}.${name}`)))
+    fc.property(anyMessageArbitrary, ({ type, message }) => {
+      if (
+        type.name.startsWith('v3') ||
+        type.fields.some(({ name }) => NEWER_FIELDS.has(`${type.name}.${name}`))
+      )
         return;
       const bytes = encoded(type, message);
       const theirs = root.lookupType(type.name);
@@ -177,7 +180,7 @@ test('and protobufjs reads and writes the same bytes', () => {
 
 test('JSON there and back', () => {
   fc.assert(
-    fc.property(arbitraryOfAny, ({ type, message }) => {
+    fc.property(anyMessageArbitrary, ({ type, message }) => {
       const text = JSON.stringify(toJson(type, message));
       const out = new ByteOutput();
       writeJson(out, type, message);
@@ -218,7 +221,7 @@ test('JSON in the forms that clients use', () => {
   }
 });
 
-function refused(run: () => unknown, code: string): void {
+function assertThrowsCode(run: () => unknown, code: string): void {
   try {
     run();
   } catch (error) {
@@ -246,11 +249,11 @@ test('JSON that is none of a message', () => {
       { key: ['a'] },
     ],
   ];
-  for (const json of bad) refused(() => fromJson(kv.RangeRequest, json), 'INVALID_ARGUMENT');
-  refused(() => fromJson(kv.TxnRequest, { success: {} }), 'INVALID_ARGUMENT');
+  for (const json of bad) assertThrowsCode(() => fromJson(kv.RangeRequest, json), 'INVALID_ARGUMENT');
+  assertThrowsCode(() => fromJson(kv.TxnRequest, { success: {} }), 'INVALID_ARGUMENT');
   let deep: unknown = {};
   for (let i = 0; i < 5_000; i++) deep = { success: [{ request_txn: deep }] };
-  refused(() => fromJson(kv.TxnRequest, deep), 'INVALID_ARGUMENT');
+  assertThrowsCode(() => fromJson(kv.TxnRequest, deep), 'INVALID_ARGUMENT');
 });
 
 test('any bytes are decoded or refused as malformed', () => {
@@ -270,7 +273,7 @@ test('any bytes are decoded or refused as malformed', () => {
 test('messages that are damaged are decoded or refused as malformed', () => {
   const flips = fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { minLength: 1, maxLength: 4 });
   fc.assert(
-    fc.property(arbitraryOfAny, flips, fc.nat(), ({ type, message }, damage, cut) => {
+    fc.property(anyMessageArbitrary, flips, fc.nat(), ({ type, message }, damage, cut) => {
       const bytes = encoded(type, message);
       if (bytes.length === 0) return;
       for (const [at, value] of damage) bytes[at % bytes.length] = value;
@@ -295,7 +298,7 @@ test('nesting without end, groups, field 0, wrong wire types, numbers without en
       deep = Buffer.concat([head.view(), deep]);
     }
   }
-  refused(() => kv.TxnRequest.decode(deep), 'PROTOCOL');
+  assertThrowsCode(() => kv.TxnRequest.decode(deep), 'PROTOCOL');
   for (const hex of [
     '0b',
     '0c',
@@ -306,9 +309,9 @@ test('nesting without end, groups, field 0, wrong wire types, numbers without en
     '0d00000000',
     '0affffffffff01',
   ]) {
-    refused(() => kv.RangeRequest.decode(Buffer.from(hex, 'hex')), 'PROTOCOL');
+    assertThrowsCode(() => kv.RangeRequest.decode(Buffer.from(hex, 'hex')), 'PROTOCOL');
   }
-  refused(() => auth.AuthUserGetRequest.decode(Buffer.from('0a02c328', 'hex')), 'PROTOCOL');
+  assertThrowsCode(() => auth.AuthUserGetRequest.decode(Buffer.from('0a02c328', 'hex')), 'PROTOCOL');
 });
 
 test('what others may send: unknown fields of every wire type, packed and unpacked lists, the last of a oneof, 64 bits', () => {

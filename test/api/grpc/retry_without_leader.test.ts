@@ -25,7 +25,7 @@ class Context extends LazySignal implements CallContext {
 }
 
 /** A virtual clock that advances only when a timer fires. */
-class Waits {
+class VirtualClock {
   nowMs = 0;
   count = 0;
   onWait: () => void = () => undefined;
@@ -54,9 +54,9 @@ interface Outcome {
 }
 
 /** Runs a put or range whose attempts fail with `errors` in order. The last element repeats forever. */
-async function called(
+async function callWithErrors(
   errors: readonly (Error | undefined)[],
-  waits = new Waits(),
+  waits = new VirtualClock(),
   context = new Context(),
   name: 'Put' | 'Range' = 'Put',
 ): Promise<Outcome> {
@@ -81,32 +81,32 @@ async function called(
   return { tries, error };
 }
 
-const UNREACHED = new KvError('UNAVAILABLE', "node 3 can't be reached from here");
+const UNREACHABLE_ERROR = new KvError('UNAVAILABLE', "node 3 can't be reached from here");
 
 test('what could not reach a leader is tried again until it is answered', async () => {
   const errors = [
-    UNREACHED,
+    UNREACHABLE_ERROR,
     new KvError('NO_LEADER', 'none'),
     new KvError('NOT_LEADER', 'not me'),
     undefined,
   ];
-  const waits = new Waits();
-  assert.equal(await called(errors, waits), { tries: 4, error: undefined });
+  const waits = new VirtualClock();
+  assert.equal(await callWithErrors(errors, waits), { tries: 4, error: undefined });
   assert.is(waits.count, 3);
 });
 
 test('it ends with another error, and does not begin with one', async () => {
   const denied = new KvError('PERMISSION_DENIED', 'no');
-  assert.equal(await called([UNREACHED, denied]), { tries: 2, error: denied });
+  assert.equal(await callWithErrors([UNREACHABLE_ERROR, denied]), { tries: 2, error: denied });
   for (const code of ['TIMEOUT', 'OVERLOADED', 'COMPACTED', 'CLOSED'] as const) {
     const error = new KvError(code, 'no');
-    assert.equal(await called([error]), { tries: 1, error });
+    assert.equal(await callWithErrors([error]), { tries: 1, error });
   }
 });
 
 test('what may have taken effect is not tried again, and says so in words of etcd', async () => {
   const lost = new KvError('UNAVAILABLE', 'the connection to node 3 was lost', { maybeApplied: true });
-  const { tries, error } = await called([lost]);
+  const { tries, error } = await callWithErrors([lost]);
   assert.is(tries, 1);
   assert.is(
     toGrpcError(error).message,
@@ -115,7 +115,7 @@ test('what may have taken effect is not tried again, and says so in words of etc
 });
 
 test('reads wait by themselves', async () => {
-  assert.is((await called([UNREACHED], new Waits(), new Context(), 'Range')).tries, 1);
+  assert.is((await callWithErrors([UNREACHABLE_ERROR], new VirtualClock(), new Context(), 'Range')).tries, 1);
 });
 
 test('it is given up when an etcd, or the client, would', async () => {
@@ -124,9 +124,9 @@ test('it is given up when an etcd, or the client, would', async () => {
     [1_000, 1_000],
     [60_000, 7_000],
   ] as const) {
-    const waits = new Waits();
-    const { tries, error } = await called([UNREACHED], waits, new Context(timeoutMs));
-    assert.is(error, UNREACHED);
+    const waits = new VirtualClock();
+    const { tries, error } = await callWithErrors([UNREACHABLE_ERROR], waits, new Context(timeoutMs));
+    assert.is(error, UNREACHABLE_ERROR);
     assert.ok(tries > 2);
     // The retries overshoot the limit by at most one backoff.
     assert.ok(waits.nowMs >= boundMs && waits.nowMs <= boundMs + 500, `${waits.nowMs} ms of ${boundMs}`);
@@ -135,10 +135,13 @@ test('it is given up when an etcd, or the client, would', async () => {
 
 test('a client that has gone, and a closing door, end it', async () => {
   for (const end of ['clientGone', 'closing'] as const) {
-    const waits = new Waits();
+    const waits = new VirtualClock();
     const context = new Context();
     waits.onWait = () => context[end]();
-    assert.equal(await called([UNREACHED], waits, context), { tries: 1, error: UNREACHED });
+    assert.equal(await callWithErrors([UNREACHABLE_ERROR], waits, context), {
+      tries: 1,
+      error: UNREACHABLE_ERROR,
+    });
   }
 });
 

@@ -8,18 +8,18 @@ import { test } from '../../suite.ts';
 
 const NODE = '10.0.0.5';
 
-interface Answered {
+interface RecordedResponse {
   readonly status: number;
   readonly body: string;
   readonly headers: HttpHeaders;
 }
 
-function ask(
+function sendRequest(
   headers: Readonly<Record<string, string>>,
   options: Partial<WebGuardOptions> = {},
   request: Partial<HttpRequest> = {},
-): Answered {
-  let answered: Answered | undefined;
+): RecordedResponse {
+  let answered: RecordedResponse | undefined;
   const answer: HttpResponse = {
     send: (status, _type, body, given = {}) => {
       answered = { status, body: body.toString(), headers: given };
@@ -60,11 +60,11 @@ const LOCAL = { reachedAt: '::ffff:127.0.0.1' };
 
 test('programs are served, whatever the name by which they come', () => {
   for (const host of [`${NODE}:7400`, 'kvorum.default.svc:7400', '[::1]:7400', 'kvorum'])
-    assert.is(ask({ host, 'user-agent': 'curl/7.88.1' }).status, 200, host);
-  assert.is(ask({}).status, 200);
-  assert.is(ask({ host: 'name.in.etc.hosts:7400' }, {}, LOCAL).status, 200);
+    assert.is(sendRequest({ host, 'user-agent': 'curl/7.88.1' }).status, 200, host);
+  assert.is(sendRequest({}).status, 200);
+  assert.is(sendRequest({ host: 'name.in.etc.hosts:7400' }, {}, LOCAL).status, 200);
   for (const host of ['localhost:7400', '127.0.0.1:7400', '[::1]:7400', 'KVORUM-0.kvorum:7400'])
-    assert.is(ask({ host }, {}, LOCAL).status, 200, host);
+    assert.is(sendRequest({ host }, {}, LOCAL).status, 200, host);
 });
 
 test('a page of somebody else is refused, and told which setting allows it', () => {
@@ -76,7 +76,7 @@ test('a page of somebody else is refused, and told which setting allows it', () 
     { 'sec-fetch-site': 'cross-site' },
   ];
   for (const headers of pages) {
-    const { status, body } = ask({ host, ...headers }, {}, LOCAL);
+    const { status, body } = sendRequest({ host, ...headers }, {}, LOCAL);
     assert.is(status, 403, JSON.stringify(headers));
     assert.match(JSON.parse(body).message, /web pages.* may not use this port: server\.allowedOrigins/);
   }
@@ -85,30 +85,30 @@ test('a page of somebody else is refused, and told which setting allows it', () 
 test('a name that a page has pointed to the node is refused', () => {
   const host = 'evil.example:7400';
   const own = { host, origin: `http://${host}`, 'sec-fetch-site': 'same-origin' };
-  assert.match(ask(own).body, /not known as evil\.example: server\.allowedHosts/);
-  assert.is(ask({ host, ...BROWSER }, {}, { method: 'GET' }).status, 403);
-  assert.is(ask({ host, ...BROWSER }, { allowedHosts: 'a.example, Evil.example' }).status, 200);
+  assert.match(sendRequest(own).body, /not known as evil\.example: server\.allowedHosts/);
+  assert.is(sendRequest({ host, ...BROWSER }, {}, { method: 'GET' }).status, 403);
+  assert.is(sendRequest({ host, ...BROWSER }, { allowedHosts: 'a.example, Evil.example' }).status, 200);
 });
 
 test('somebody who looks at a page of the node in a browser is served', () => {
   const headers = { host: '127.0.0.1:7400', 'sec-fetch-site': 'none', ...BROWSER };
-  assert.is(ask(headers, {}, { ...LOCAL, method: 'GET', path: '/health' }).status, 200);
-  assert.is(ask({ host: `${NODE}:7400`, origin: `http://${NODE}:7400`, ...BROWSER }).status, 200);
+  assert.is(sendRequest(headers, {}, { ...LOCAL, method: 'GET', path: '/health' }).status, 200);
+  assert.is(sendRequest({ host: `${NODE}:7400`, origin: `http://${NODE}:7400`, ...BROWSER }).status, 200);
 });
 
 test('a page that is allowed is served, and its browser told so', () => {
   const options = { allowedOrigins: 'https://admin.example/, http://localhost:3000' };
   const page = { origin: 'https://Admin.example', 'sec-fetch-site': 'cross-site', host: `${NODE}:7400` };
-  const { status, headers } = ask(page, options);
+  const { status, headers } = sendRequest(page, options);
   assert.is(status, 200);
   assert.is(headers['access-control-allow-origin'], 'https://admin.example');
   const wanted = { ...page, 'access-control-request-headers': 'content-type' };
-  const preflight = ask(wanted, options, { method: 'OPTIONS' });
+  const preflight = sendRequest(wanted, options, { method: 'OPTIONS' });
   assert.is(preflight.status, 204);
   assert.is(preflight.headers['access-control-allow-headers'], 'content-type');
-  assert.is(ask({ origin: 'https://other.example' }, options).status, 403);
+  assert.is(sendRequest({ origin: 'https://other.example' }, options).status, 403);
   assert.is(
-    ask({ origin: 'https://other.example', host: 'any.example' }, { allowedOrigins: '*' }).status,
+    sendRequest({ origin: 'https://other.example', host: 'any.example' }, { allowedOrigins: '*' }).status,
     200,
   );
 });

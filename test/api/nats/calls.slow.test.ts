@@ -10,7 +10,7 @@ import { readGetResponse, readPage, writeScan } from '../../../src/wire/client/c
 import { requireBinaries } from '../../binaries.ts';
 import { failureOf } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
-import { getPayload, NatsLab, SUBJECTS, timeoutOnly } from './nats_lab.ts';
+import { getPayload, NatsLab, SUBJECTS, timeoutOnlyPayload } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);
 
@@ -24,7 +24,7 @@ if (binaries !== undefined) {
 
   test('writes and reads a key', async () => {
     const revision = await lab.put('a.b c*>', 'one');
-    const found = readGetResponse(await lab.ask('get', getPayload('a.b c*>')));
+    const found = readGetResponse(await lab.request('get', getPayload('a.b c*>')));
     assert.is(Buffer.from(found.record!.value).toString(), 'one');
     assert.is(found.record!.modRevision, revision);
   });
@@ -44,14 +44,14 @@ if (binaries !== undefined) {
       limit: 10,
       maxBytes: 1_000,
     });
-    const page = readPage(await lab.ask('scan', scan.finish()));
+    const page = readPage(await lab.request('scan', scan.finish()));
     assert.equal(
       page.records.map(({ value }) => Buffer.from(value).toString()),
       ['x', 'y'],
     );
-    const { nodeId } = lab.one.server;
-    assert.is(readStatus(await lab.ask('status', timeoutOnly())).id, nodeId);
-    assert.is(readMembers(await lab.ask('members', timeoutOnly())).members[0]!.id, nodeId);
+    const { nodeId } = lab.testServer.server;
+    assert.is(readStatus(await lab.request('status', timeoutOnlyPayload())).id, nodeId);
+    assert.is(readMembers(await lab.request('members', timeoutOnlyPayload())).members[0]!.id, nodeId);
   });
 
   test('says what is wrong in the headers of the services protocol, and in the payload', async () => {
@@ -61,13 +61,13 @@ if (binaries !== undefined) {
     assert.is(answer.headers!.get('Kvorum-Code'), 'PROTOCOL');
     assert.is(answer.headers!.get('Kvorum-Retryable'), 'false');
     assert.is(answer.headers!.get('Kvorum-Maybe-Applied'), 'false');
-    assert.is((await failureOf(lab.ask('get', Uint8Array.of(0)))).code, 'PROTOCOL');
+    assert.is((await failureOf(lab.request('get', Uint8Array.of(0)))).code, 'PROTOCOL');
   });
 
   test('an answer above the payload of the server becomes an error', async () => {
-    const { one } = lab;
-    await one.embedded().put('large', Buffer.alloc(100_000));
-    const error = await failureOf(lab.ask('get', getPayload('large')));
+    const { testServer } = lab;
+    await testServer.embedded().put('large', Buffer.alloc(100_000));
+    const error = await failureOf(lab.request('get', getPayload('large')));
     assert.is(error.code, 'FRAME_TOO_LARGE');
     assert.ok((error.details['limitBytes'] as number) < 65_536);
     assert.not(error.maybeApplied);
@@ -98,7 +98,7 @@ if (binaries !== undefined) {
     );
     for (const reply of ['kvorum.main.raft.node-2.node-1', 'kvorum.other.raft.a.b', '$JS.API.INFO'])
       for (const subject of [SUBJECTS.call('status'), SUBJECTS.stream(), SUBJECTS.stream(1), '$SRV.PING'])
-        lab.client.publish(subject, subject.includes('stream') ? open : timeoutOnly(), { reply });
+        lab.client.publish(subject, subject.includes('stream') ? open : timeoutOnlyPayload(), { reply });
     assert.ok((await lab.put('after', 'x')) > 0);
     await lab.client.flush();
     assert.equal(heard, []);

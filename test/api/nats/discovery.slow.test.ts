@@ -17,7 +17,7 @@ if (binaries !== undefined) {
   test.after(() => lab?.stop());
 
   test('is found, described and counted by the client of the services protocol', async () => {
-    const { clusterId, nodeId } = lab.one.server;
+    const { clusterId, nodeId } = lab.testServer.server;
     const client = new Svcm(lab.client as never).client({
       strategy: 'count',
       maxMessages: 1,

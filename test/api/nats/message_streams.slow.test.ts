@@ -14,12 +14,12 @@ import { TestTime } from '../../test_time.ts';
 const INBOX = 'inbox';
 const MIB = 1024 * 1024;
 
-class Lab {
+class StreamFixture {
   readonly time = new TestTime();
   readonly bus = new MemoryBus();
   readonly streams: MessageStreams;
   readonly output: ResponseOutput;
-  readonly got: BusMessage[] = [];
+  readonly received: BusMessage[] = [];
   readonly ended: unknown[] = [];
   readonly client: BusSubscription;
   abandoned = 0;
@@ -33,7 +33,7 @@ class Lab {
     this.output = new ResponseOutput({ bus, budget, maxBytes: MIB, onDrain: roomAgain, onStalled: stalled });
     this.streams = new MessageStreams({ bus, subjects: subjectsOf('main'), nodeId: 1, ports, maxStreams: 2 });
     this.client = bus.subscribe(INBOX, (message) => {
-      this.got.push(message);
+      this.received.push(message);
       if (this.acknowledges && message.reply !== undefined) bus.publish(message.reply, new Uint8Array(0));
     });
   }
@@ -49,43 +49,43 @@ class Lab {
   }
 
   states(): (string | undefined)[] {
-    return this.got.map(({ headers }) => headers?.get('Kvorum-Stream'));
+    return this.received.map(({ headers }) => headers?.get('Kvorum-Stream'));
   }
 }
 
 test('while nothing happens there are heartbeats, and a client that answers them is kept', async () => {
-  const lab = new Lab();
+  const lab = new StreamFixture();
   const stream = lab.open();
   stream.send(Uint8Array.of(1));
-  await lab.time.pass(120_000);
-  assert.ok(lab.got.length >= 15, `${lab.got.length} messages in two minutes`);
+  await lab.time.advance(120_000);
+  assert.ok(lab.received.length >= 15, `${lab.received.length} messages in two minutes`);
   assert.equal(new Set(lab.states().slice(1)), new Set(['heartbeat']));
   assert.equal(
-    lab.got.map(({ headers }) => Number(headers?.get('Kvorum-Sequence'))),
-    lab.got.map((_, at) => at + 1),
+    lab.received.map(({ headers }) => Number(headers?.get('Kvorum-Sequence'))),
+    lab.received.map((_, at) => at + 1),
   );
   assert.not(stream.isClosed);
   lab.streams.close();
   assert.is(lab.states().at(-1), 'end');
-  assert.is(lab.got.at(-1)!.headers!.get('Kvorum-Code'), 'UNAVAILABLE');
+  assert.is(lab.received.at(-1)!.headers!.get('Kvorum-Code'), 'UNAVAILABLE');
   assert.is(lab.time.timers, 0);
 });
 
 test('a client that does not answer for 30 seconds is given up, and told so', async () => {
-  const lab = new Lab();
+  const lab = new StreamFixture();
   lab.acknowledges = false;
   const stream = lab.open();
   stream.send(Uint8Array.of(1));
-  await lab.time.pass(29_000);
+  await lab.time.advance(29_000);
   assert.not(stream.isClosed);
-  await lab.time.pass(4_000);
+  await lab.time.advance(4_000);
   assert.ok(stream.isClosed);
   assert.is((lab.ended[0] as KvError).code, 'TIMEOUT');
   assert.is(lab.states().at(-1), 'end');
 });
 
 test('a client whose inbox nobody listens to any more is given up at once', async () => {
-  const lab = new Lab();
+  const lab = new StreamFixture();
   const stream = lab.open();
   stream.send(Uint8Array.of(1));
   lab.client.close();
@@ -93,29 +93,29 @@ test('a client whose inbox nobody listens to any more is given up at once', asyn
   assert.ok(stream.isClosed);
   assert.is(lab.abandoned, 1);
   const other = lab.open();
-  await lab.time.pass(8_000);
+  await lab.time.advance(8_000);
   assert.ok(other.isClosed, 'a heartbeat shows it where nothing happens');
 });
 
 test('a lost connection ends streams, because messages may have been lost with it', async () => {
-  const lab = new Lab();
+  const lab = new StreamFixture();
   const stream = lab.open();
   lab.bus.connected = false;
   stream.send(Uint8Array.of(1));
   lab.bus.connected = true;
   const later = lab.open();
   stream.send(Uint8Array.of(2));
-  await lab.time.pass(3_000);
-  assert.equal(lab.got, [], 'the client may not be back yet');
-  await lab.time.pass(2_000);
+  await lab.time.advance(3_000);
+  assert.equal(lab.received, [], 'the client may not be back yet');
+  await lab.time.advance(2_000);
   assert.ok(stream.isClosed);
   assert.not(later.isClosed);
-  const end = lab.got.find(({ headers }) => headers?.get('Kvorum-Stream') === 'end');
+  const end = lab.received.find(({ headers }) => headers?.get('Kvorum-Stream') === 'end');
   assert.is(end!.headers!.get('Kvorum-Code'), 'UNAVAILABLE');
 });
 
 test('streams are bounded, and the place of one that has ended is free', () => {
-  const lab = new Lab();
+  const lab = new StreamFixture();
   const first = lab.open();
   lab.open();
   assert.throws(

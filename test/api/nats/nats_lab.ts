@@ -11,27 +11,27 @@ import { decodeResult } from '../../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../../src/wire/error_codec.ts';
 import { NatsServer } from '../../nats/nats_server.ts';
 import { sleep } from '../../waiting.ts';
-import { type OneServer, startOneServer } from '../conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 
 export const SUBJECTS = subjectsOf('main');
 
 /** By default, the library gives up after ten reconnect attempts. */
-const RECONNECTS = { maxReconnectAttempts: -1, reconnectTimeWait: 100 };
+const RECONNECT_OPTIONS = { maxReconnectAttempts: -1, reconnectTimeWait: 100 };
 
-export interface Asked {
+export interface RequestOptions {
   readonly headers?: Readonly<Record<string, string>>;
   readonly timeoutMs?: number;
 }
 
 export class NatsLab {
   readonly nats: NatsServer;
-  readonly one: OneServer;
+  readonly testServer: TestServer;
   readonly client: NatsConnection;
   #stopped: Promise<void> | undefined;
 
-  constructor(nats: NatsServer, one: OneServer, client: NatsConnection) {
+  constructor(nats: NatsServer, testServer: TestServer, client: NatsConnection) {
     this.nats = nats;
-    this.one = one;
+    this.testServer = testServer;
     this.client = client;
   }
 
@@ -43,8 +43,12 @@ export class NatsLab {
     user: { readonly user?: string; readonly pass?: string } = {},
   ): Promise<NatsLab> {
     const nats = await NatsServer.start(binary, natsConfig);
-    const one = await startOneServer({ ...config, nats: { servers: nats.address, ...config.nats } });
-    const lab = new NatsLab(nats, one, await connect({ servers: nats.address, ...RECONNECTS, ...user }));
+    const testServer = await startTestServer({ ...config, nats: { servers: nats.address, ...config.nats } });
+    const lab = new NatsLab(
+      nats,
+      testServer,
+      await connect({ servers: nats.address, ...RECONNECT_OPTIONS, ...user }),
+    );
     await lab.untilReady();
     return lab;
   }
@@ -53,7 +57,7 @@ export class NatsLab {
   async untilReady(): Promise<void> {
     for (let tries = 0; ; tries++) {
       try {
-        await this.ask('status', timeoutOnly(), { timeoutMs: 500 });
+        await this.request('status', timeoutOnlyPayload(), { timeoutMs: 500 });
         return;
       } catch (error) {
         if (error instanceof KvError || tries === 200) throw error;
@@ -62,22 +66,22 @@ export class NatsLab {
     }
   }
 
-  async message(call: string, payload: Uint8Array | string, asked: Asked = {}): Promise<Msg> {
+  async message(call: string, payload: Uint8Array | string, asked: RequestOptions = {}): Promise<Msg> {
     const options = { timeout: asked.timeoutMs ?? 5_000, headers: headersOf(asked) };
     return await this.client.request(SUBJECTS.call(call), payload, options);
   }
 
   /** @throws KvError if the node responds with an error. */
-  async ask(call: string, payload: Uint8Array, asked?: Asked): Promise<ByteReader> {
+  async request(call: string, payload: Uint8Array, asked?: RequestOptions): Promise<ByteReader> {
     const { headers: got, data } = await this.message(call, payload, asked);
     if (got?.has('Kvorum-Code')) throw decodeError(new ByteReader(data));
     return new ByteReader(data);
   }
 
   /** Writes a key and returns the revision. */
-  async put(key: string, value: string | Uint8Array, asked?: Asked): Promise<number> {
-    const payload = Buffer.concat([timeoutOnly(), encodePut(key, value, 0, 0, 0, 0)]);
-    const result = decodeResult(await this.ask('write', payload, asked));
+  async put(key: string, value: string | Uint8Array, asked?: RequestOptions): Promise<number> {
+    const payload = Buffer.concat([timeoutOnlyPayload(), encodePut(key, value, 0, 0, 0, 0)]);
+    const result = decodeResult(await this.request('write', payload, asked));
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     return result.revision;
   }
@@ -86,7 +90,7 @@ export class NatsLab {
    * Yields and acknowledges the messages of a streaming call until the stream ends or the caller stops
    * iterating.
    */
-  async *stream(call: string, payload: Uint8Array | string, asked: Asked = {}): AsyncGenerator<Msg> {
+  async *stream(call: string, payload: Uint8Array | string, asked: RequestOptions = {}): AsyncGenerator<Msg> {
     const inbox = createInbox();
     const messages = this.client.subscribe(inbox);
     const options = { reply: inbox, headers: headersOf(asked) };
@@ -99,7 +103,7 @@ export class NatsLab {
   }
 
   stopNode(): Promise<void> {
-    this.#stopped ??= this.one.stop();
+    this.#stopped ??= this.testServer.stop();
     return this.#stopped;
   }
 
@@ -110,14 +114,14 @@ export class NatsLab {
   }
 }
 
-function headersOf({ headers: given = {} }: Asked) {
+function headersOf({ headers: given = {} }: RequestOptions) {
   const all = headers();
   for (const [name, value] of Object.entries(given)) all.set(name, value);
   return all;
 }
 
 /** Returns the payload for a request whose only field is the timeout. */
-export const timeoutOnly = (): Uint8Array => new ByteWriter().varint(0).finish();
+export const timeoutOnlyPayload = (): Uint8Array => new ByteWriter().varint(0).finish();
 
 export function getPayload(key: string): Uint8Array {
   const out = new ByteWriter().varint(0);

@@ -6,7 +6,7 @@ import { KvError } from '../../../src/errors.ts';
 import { readGetResponse } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
-import { getPayload, NatsLab, timeoutOnly } from './nats_lab.ts';
+import { getPayload, NatsLab, timeoutOnlyPayload } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);
 
@@ -22,14 +22,14 @@ if (binaries !== undefined) {
       assert.is(error.code, 'OVERLOADED');
       assert.ok(error.retryable && !error.maybeApplied);
     }
-    const there = await lab.one.embedded().range({ prefix: 'k' });
+    const there = await lab.testServer.embedded().range({ prefix: 'k' });
     assert.is(there.entries.length, all.length - refused.length);
     await lab.stop();
   });
 
   test('rights hold: a name and a password, or a token, say who asks', async () => {
     const lab = await NatsLab.start(binaries['nats-server']);
-    const store = lab.one.embedded();
+    const store = lab.testServer.embedded();
     await store.auth.addUser('root', 'secret');
     await store.auth.grantRole('root', 'root');
     await store.auth.enable();
@@ -46,11 +46,11 @@ if (binaries !== undefined) {
     const wrong = { headers: { Authorization: basic('root:wrong') } };
     assert.is(await codeOf(lab.put('k', 'v', wrong)), 'AUTH_FAILED');
     assert.ok((await lab.put('k', 'v', { headers: { Authorization: basic('root:secret') } })) > 0);
-    const login = Buffer.concat([timeoutOnly(), Buffer.from('\0\x04root\x06secret')]);
-    const token = (await lab.ask('authenticate', login)).string();
+    const login = Buffer.concat([timeoutOnlyPayload(), Buffer.from('\0\x04root\x06secret')]);
+    const token = (await lab.request('authenticate', login)).string();
     // Header names are case-insensitive.
     const headers = { authorization: `Bearer ${token}` };
-    const found = readGetResponse(await lab.ask('get', getPayload('k'), { headers }));
+    const found = readGetResponse(await lab.request('get', getPayload('k'), { headers }));
     assert.is(Buffer.from(found.record!.value).toString(), 'v');
     await lab.stop();
   });
@@ -62,7 +62,7 @@ if (binaries !== undefined) {
     const stopped = lab.stopNode();
     for (const write of writes) assert.ok((await write) > 0);
     await stopped;
-    const asked = await lab.message('status', timeoutOnly()).catch((error: unknown) => error);
+    const asked = await lab.message('status', timeoutOnlyPayload()).catch((error: unknown) => error);
     assert.match(String(asked), /no responders/i);
     await lab.stop();
   });

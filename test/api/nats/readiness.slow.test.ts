@@ -13,7 +13,7 @@ import { MemoryBus } from '../../nats/memory_bus.ts';
 import { test } from '../../suite.ts';
 import { settled, TestTime } from '../../test_time.ts';
 import { FakeService } from '../fake_service.ts';
-import { timeoutOnly } from './nats_lab.ts';
+import { timeoutOnlyPayload } from './nats_lab.ts';
 
 test('a node takes requests that any node may answer only while it is ready', async () => {
   const time = new TestTime();
@@ -30,19 +30,19 @@ test('a node takes requests that any node may answer only while it is ready', as
   const isAnswered = async (): Promise<boolean> => {
     const got: BusMessage[] = [];
     const inbox = bus.subscribe('inbox', (message) => void got.push(message));
-    bus.publish(subjectsOf('main').call('status'), timeoutOnly(), { reply: 'inbox' });
+    bus.publish(subjectsOf('main').call('status'), timeoutOnlyPayload(), { reply: 'inbox' });
     await settled();
     inbox.close();
     assert.is(got.length, 1);
     return !isNoResponders(got[0]!);
   };
-  await time.pass(1_000);
+  await time.advance(1_000);
   assert.not(await isAnswered());
   led = true;
-  await time.pass(1_000);
+  await time.advance(1_000);
   assert.ok(await isAnswered());
   led = false;
-  await time.pass(1_000);
+  await time.advance(1_000);
   assert.not(await isAnswered());
   await door.close();
   assert.is(time.timers, 0);

@@ -36,7 +36,7 @@ if (binaries !== undefined) {
     await lab.untilReady();
     const first = (await lab.message('batch', add, keyed)).json();
     assert.equal((await lab.message('batch', add, keyed)).json(), first);
-    const found = readGetResponse(await lab.ask('get', getPayload('lost')));
+    const found = readGetResponse(await lab.request('get', getPayload('lost')));
     assert.is(found.record!.version, 1);
   });
 
@@ -48,7 +48,7 @@ if (binaries !== undefined) {
       last = message;
       if (!isFirst) continue;
       await lab.nats.kill();
-      await lab.one.embedded().put('seen/2', 'y');
+      await lab.testServer.embedded().put('seen/2', 'y');
       await lab.nats.start();
     }
     assert.is(last!.headers!.get('Kvorum-Code'), 'UNAVAILABLE');
@@ -63,11 +63,11 @@ if (binaries !== undefined) {
 
   test('the largest message is what the server takes now, not what it took before', async () => {
     await lab.put('grown', Buffer.alloc(50_000));
-    assert.is(readGetResponse(await lab.ask('get', getPayload('grown'))).record!.value.length, 50_000);
+    assert.is(readGetResponse(await lab.request('get', getPayload('grown'))).record!.value.length, 50_000);
     await lab.nats.kill();
     await lab.nats.start('max_payload: 32768');
     await lab.untilReady();
-    const answer = await lab.ask('get', getPayload('grown')).catch((error: unknown) => error);
+    const answer = await lab.request('get', getPayload('grown')).catch((error: unknown) => error);
     assert.instance(answer, KvError);
     assert.is((answer as KvError).code, 'FRAME_TOO_LARGE');
     assert.ok((await lab.message('get', getPayload('none'))).subject !== SUBJECTS.call('get'));

@@ -47,7 +47,7 @@ if (binaries !== undefined) {
   test.after(() => lab?.stop());
 
   test('a watch sends one revision a message, numbered, and large ones in parts', async () => {
-    const store = lab.one.embedded();
+    const store = lab.testServer.embedded();
     const first = await store.put('w/1', 'one');
     await store.put('w/2', 'two');
     const value = Buffer.alloc(20_000, 'v');
@@ -78,7 +78,7 @@ if (binaries !== undefined) {
   });
 
   test('a scan goes to its end, at one revision', async () => {
-    const store = lab.one.embedded();
+    const store = lab.testServer.embedded();
     for (let i = 0; i < 40; i++) await store.put(`s/${10 + i}`, Buffer.alloc(8_000));
     const revisions = new Set<number>();
     let records = 0;
@@ -107,7 +107,7 @@ if (binaries !== undefined) {
   });
 
   test('the last message says what went wrong', async () => {
-    const store = lab.one.embedded();
+    const store = lab.testServer.embedded();
     const { revision } = await store.put('c/1', 'x');
     await store.put('c/1', 'y');
     await store.upkeep.compact(revision + 1);
@@ -121,7 +121,7 @@ if (binaries !== undefined) {
   });
 
   test('an event that no message can hold ends a watch, and the error names its revision', async () => {
-    const { revision } = await lab.one.embedded().put('huge/1', Buffer.alloc(80_000));
+    const { revision } = await lab.testServer.embedded().put('huge/1', Buffer.alloc(80_000));
     let error: KvError | undefined;
     for await (const message of lab.stream('watch', watchPayload('huge/', revision)))
       if (stateOf(message) === 'end') error = decodeError(new ByteReader(message.data));
@@ -130,7 +130,7 @@ if (binaries !== undefined) {
   });
 
   test('a client that acknowledges nothing gets no more than a window', async () => {
-    const store = lab.one.embedded();
+    const store = lab.testServer.embedded();
     for (let i = 0; i < 60; i++) await store.put(`f/${10 + i}`, Buffer.alloc(40_000));
     const inbox = createInbox();
     const got: Msg[] = [];

@@ -1,23 +1,23 @@
 /** Tests history compaction over REST: which revisions it drops and how the door reports that. */
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
-import { type OneServer, startOneServer } from '../conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
-let one: OneServer;
+let testServer: TestServer;
 let rest: RestClient;
 test.before(async () => {
-  one = await startOneServer();
-  rest = new RestClient(one.tcp);
+  testServer = await startTestServer();
+  rest = new RestClient(testServer.tcp);
 });
-test.after(() => one.stop());
+test.after(() => testServer.stop());
 
 test('compaction drops what lies before a revision', async () => {
   const first = await rest.json('kv/a', { method: 'PUT', body: '1' });
   const second = await rest.json('kv/a', { method: 'PUT', body: '2' });
   assert.is((await rest.post(`compact?revision=${second.revision}&physical`)).revision, second.revision);
   assert.is((await rest.json(`kv/a?revision=${first.revision}`, {}, 410)).code, 'COMPACTED');
-  assert.is(await (await rest.ask(`kv/a?revision=${second.revision}`)).text(), '2');
+  assert.is(await (await rest.request(`kv/a?revision=${second.revision}`)).text(), '2');
   assert.match((await rest.post('compact', undefined, 400)).detail, 'the request needs ?revision=1000');
   assert.match((await rest.post('compact?revision=-1', undefined, 400)).detail, 'allowed: a whole number');
 });
@@ -25,7 +25,7 @@ test('compaction drops what lies before a revision', async () => {
 test('a key that is missing tells as of which revision', async () => {
   const { revision } = await rest.json('kv/b', { method: 'PUT', body: '1' });
   for (const method of ['GET', 'DELETE']) {
-    const response = await rest.ask('kv/nothing', { method });
+    const response = await rest.request('kv/nothing', { method });
     assert.equal([response.status, response.headers.get('kvorum-revision')], [404, String(revision)]);
   }
 });

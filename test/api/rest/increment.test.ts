@@ -1,23 +1,26 @@
 /** Counters over REST. */
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
-import { type OneServer, startOneServer } from '../conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
-let one: OneServer;
+let testServer: TestServer;
 let rest: RestClient;
 test.before(async () => {
-  one = await startOneServer();
-  rest = new RestClient(one.tcp);
+  testServer = await startTestServer();
+  rest = new RestClient(testServer.tcp);
 });
-test.after(() => one.stop());
+test.after(() => testServer.stop());
 
 test('adds what is asked, by 1 where nothing is said, and keeps the key as text', async () => {
   assert.equal(await rest.post('increment', { key: 'visits' }), { value: 1 });
   assert.equal(await rest.post('increment', { key: 'visits', by: -5 }), { value: -4 });
   assert.equal(await rest.post('increment', { key: '/wA=', keyEncoding: 'base64', by: 2 }), { value: 2 });
-  assert.is(await (await rest.ask('kv/visits')).text(), '-4');
-  assert.is(await (await rest.ask(`kv?keyBase64=${Buffer.of(0xff, 0).toString('base64url')}`)).text(), '2');
+  assert.is(await (await rest.request('kv/visits')).text(), '-4');
+  assert.is(
+    await (await rest.request(`kv?keyBase64=${Buffer.of(0xff, 0).toString('base64url')}`)).text(),
+    '2',
+  );
 });
 
 test('every one of many additions at once counts, each with a sum of its own', async () => {

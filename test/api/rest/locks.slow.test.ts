@@ -5,39 +5,41 @@
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
-import { type OneServer, startOneServer } from '../conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
-let one: OneServer;
+let testServer: TestServer;
 let rest: RestClient;
 test.before(async () => {
-  one = await startOneServer();
-  rest = new RestClient(one.tcp);
+  testServer = await startTestServer();
+  rest = new RestClient(testServer.tcp);
 });
-test.after(() => one.stop());
+test.after(() => testServer.stop());
 
 const remove = (path: string, status = 200) => rest.json(path, { method: 'DELETE' }, status);
-const inLine = async (name: string): Promise<number> =>
+const queueLength = async (name: string): Promise<number> =>
   (await rest.json(`kv?prefix=${name}/&keysOnly`)).entries.length;
-const waiting = (name: string, count: number) =>
-  eventually(`${count} places of ${name}`, async () => ((await inLine(name)) === count ? true : undefined));
+const waitForQueueLength = (name: string, count: number) =>
+  eventually(`${count} places of ${name}`, async () =>
+    (await queueLength(name)) === count ? true : undefined,
+  );
 
 test('a lock goes from one holder to the next', async () => {
   const first = await rest.post('locks/jobs/daily?ttl=30s');
   assert.equal(first.key, `jobs/daily/${first.lease}`);
   assert.is((await rest.json(`leases/${first.lease}`)).ttlMs, 30_000);
   const second = rest.post('locks/jobs/daily?ttl=30s&wait=20s');
-  await waiting('jobs/daily', 2);
+  await waitForQueueLength('jobs/daily', 2);
   assert.is((await rest.post('locks/jobs/daily?wait=50ms', undefined, 504)).code, 'TIMEOUT');
   assert.is((await rest.post('locks/jobs/daily?wait=0', undefined, 504)).code, 'TIMEOUT');
-  await waiting('jobs/daily', 2);
+  await waitForQueueLength('jobs/daily', 2);
   await remove(`locks/jobs/daily?lease=${first.lease}`);
   const { lease, revision } = await second;
   assert.ok(revision > first.revision);
   assert.is((await remove(`locks/jobs/daily?lease=${first.lease}`, 404)).code, 'NOT_FOUND');
   // Revoking a lease releases its lock.
   await remove(`leases/${lease}`);
-  assert.is(await inLine('jobs/daily'), 0);
+  assert.is(await queueLength('jobs/daily'), 0);
   await rest.post('locks/jobs/daily?wait=0');
 });
 
@@ -45,12 +47,12 @@ test('a client that hangs up gives up its place', async () => {
   const { lease } = await rest.post('locks/busy');
   const hangUp = new AbortController();
   const gone = rest
-    .ask('locks/busy', { method: 'POST', signal: hangUp.signal })
+    .request('locks/busy', { method: 'POST', signal: hangUp.signal })
     .catch((error: Error) => error.name);
-  await waiting('busy', 2);
+  await waitForQueueLength('busy', 2);
   hangUp.abort();
   assert.is(await gone, 'AbortError');
-  await waiting('busy', 1);
+  await waitForQueueLength('busy', 1);
   await eventually('its lease has ended', async () => {
     const { leases } = await rest.json('leases');
     return leases.at(-1) === lease ? true : undefined;
@@ -60,7 +62,7 @@ test('a client that hangs up gives up its place', async () => {
 test('the lease of a place is kept alive while its client waits', async () => {
   const { lease } = await rest.post('locks/long');
   const second = rest.post('locks/long?ttl=1s&wait=20s');
-  await waiting('long', 2);
+  await waitForQueueLength('long', 2);
   // This lease has the same TTL but starts later. Once it expires, the waiter's lease would have expired too
   // without keep-alives.
   const younger = (await rest.post('leases?ttl=1s')).lease;
@@ -73,10 +75,10 @@ test('the lease of a place is kept alive while its client waits', async () => {
 });
 
 test('a node that closes sends its waiting clients to another one', async () => {
-  const other = await startOneServer();
+  const other = await startTestServer();
   const client = new RestClient(other.tcp);
   await client.post('locks/a');
-  const second = client.ask('locks/a', { method: 'POST' });
+  const second = client.request('locks/a', { method: 'POST' });
   await eventually('two places', async () =>
     (await client.json('kv?prefix=a/')).entries.length === 2 ? true : undefined,
   );
@@ -86,10 +88,10 @@ test('a node that closes sends its waiting clients to another one', async () => 
 });
 
 test('the store and REST stand in one line', async () => {
-  const store = one.embedded();
+  const store = testServer.embedded();
   const lock = await store.lock('shared');
   const waits = rest.post('locks/shared?wait=20s');
-  await waiting('shared', 2);
+  await waitForQueueLength('shared', 2);
   await lock.release();
   await waits;
   await store.close();
@@ -114,7 +116,7 @@ test('a leader is elected, speaks and resigns, and the next one follows', async 
   assert.is((await rest.json(path, {}, 404)).detail, 'nobody leads');
   const first = await campaign('10.0.0.1');
   const second = campaign('10.0.0.2');
-  await waiting('primary', 2);
+  await waitForQueueLength('primary', 2);
   const leader = await rest.json(path);
   assert.equal(
     [leader.value, leader.lease, leader.createRevision],

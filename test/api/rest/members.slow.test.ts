@@ -8,19 +8,19 @@ import { type Server, startServer } from '../../../src/server.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
-import { type OneServer, startOneServer } from '../conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
-let one: OneServer;
+let testServer: TestServer;
 let rest: RestClient;
 let learner: Server | undefined;
 test.before(async () => {
-  one = await startOneServer();
-  rest = new RestClient(one.tcp);
+  testServer = await startTestServer();
+  rest = new RestClient(testServer.tcp);
 });
 test.after(async () => {
   await learner?.stop();
-  await one.stop();
+  await testServer.stop();
 });
 
 const remove = (path: string, status = 200) => rest.json(path, { method: 'DELETE' }, status);
@@ -34,7 +34,7 @@ function startLearner(): Promise<Server> {
     path: `${temporaryDirectory()}/learner`,
     logger: silentLogger,
     config: { door, storage: { durability: 'os' } },
-    join: one.tcp,
+    join: testServer.tcp,
     learner: true,
   });
 }
@@ -46,7 +46,7 @@ test('a member is added, and removed before it ever came', async () => {
   assert.is((await rest.post('members', addresses)).id, id, 'asked again');
   const update = (to: object, status = 200) =>
     rest.json(`members/${id}`, { method: 'PUT', body: JSON.stringify(to) }, status);
-  assert.is((await update({ peerAddress: one.server.peerAddress }, 409)).code, 'MEMBER_EXISTS');
+  assert.is((await update({ peerAddress: testServer.server.peerAddress }, 409)).code, 'MEMBER_EXISTS');
   const moved = { clientAddress: '127.0.0.1:3' };
   const updated = await update(moved);
   assert.equal(updated.members.at(-1), { ...updated.members.at(-1), ...addresses, ...moved });

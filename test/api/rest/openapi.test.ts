@@ -3,17 +3,17 @@ import { Validator } from '@seriousme/openapi-schema-validator';
 import * as assert from 'uvu/assert';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
 import { test } from '../../suite.ts';
-import { type OneServer, startOneServer } from '../conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
 const METHODS = ['GET', 'HEAD', 'PUT', 'POST', 'DELETE', 'PATCH'];
-let one: OneServer;
+let testServer: TestServer;
 let rest: RestClient;
 test.before(async () => {
-  one = await startOneServer();
-  rest = new RestClient(one.tcp);
+  testServer = await startTestServer();
+  rest = new RestClient(testServer.tcp);
 });
-test.after(() => one.stop());
+test.after(() => testServer.stop());
 
 test('the document is valid OpenAPI 3.1', async () => {
   const document = await rest.json('openapi.json');
@@ -34,7 +34,7 @@ test('every path answers the methods that the document has for it, and no other'
     const path = template.replace('/v1/', '').replace(/\{\w+\}/g, '0');
     const described = METHODS.filter((method) => method.toLowerCase() in (operations as object));
     // No route supports PATCH, so the door lists the supported methods in `Allow`.
-    const refused = await rest.ask(path, { method: 'PATCH' });
+    const refused = await rest.request(path, { method: 'PATCH' });
     const allowed = refused.headers.get('allow')?.split(', ').sort();
     assert.equal([refused.status, allowed], [405, described.sort()], template);
   }

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/connect.ts';
 import { open } from '../../../src/embedded.ts';
-import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
 import { RestClient } from './rest_client.ts';
@@ -15,24 +15,25 @@ test.before(async () => {
 });
 test.after(async () => {
   await node.command.stop();
-  await endAll();
+  await killAll();
 });
 
-const ask = (path: string, options?: RequestInit) => new RestClient(node.endpoint).ask(path, options);
+const sendRequest = (path: string, options?: RequestInit) =>
+  new RestClient(node.endpoint).request(path, options);
 const json = (path: string, options?: RequestInit, status?: number) =>
   new RestClient(node.endpoint).json(path, options, status);
 
 test('bytes that are put are got, with their revision as entity tag', async () => {
   const body = Uint8Array.from({ length: 1_000 }, (_, i) => i);
-  const put = await ask('kv/files/logo%20%C3%BC.png', { method: 'PUT', body });
+  const put = await sendRequest('kv/files/logo%20%C3%BC.png', { method: 'PUT', body });
   const { revision } = (await put.json()) as { revision: number };
   assert.is(put.headers.get('etag'), `"${revision}"`);
-  const got = await ask('kv/files/logo%20%C3%BC.png');
+  const got = await sendRequest('kv/files/logo%20%C3%BC.png');
   assert.equal(new Uint8Array(await got.arrayBuffer()), body);
   assert.is(got.headers.get('etag'), `"${revision}"`);
-  const head = await ask('kv/files/logo%20%C3%BC.png', { method: 'HEAD' });
+  const head = await sendRequest('kv/files/logo%20%C3%BC.png', { method: 'HEAD' });
   assert.equal([head.status, head.headers.get('content-length')], [200, '1000']);
-  const unchanged = await ask('kv/files/logo%20%C3%BC.png', {
+  const unchanged = await sendRequest('kv/files/logo%20%C3%BC.png', {
     headers: { 'if-none-match': `"${revision}"` },
   });
   assert.is(unchanged.status, 304);
@@ -59,7 +60,7 @@ test('conditions make a write a compare-and-set', async () => {
   const { revision } = await put({ 'if-none-match': '*' }, 200);
   await put({ 'if-none-match': '*' }, 412);
   const next = await put({ 'if-match': `"${revision}"` }, 200);
-  const late = await ask('kv/counter', {
+  const late = await sendRequest('kv/counter', {
     method: 'PUT',
     body: '2',
     headers: { 'if-match': `"${revision}"` },
@@ -98,7 +99,7 @@ test('a range comes in pages of one revision, forwards and backwards', async () 
 test('a value expires, and the past can be read', async () => {
   const { revision } = await json('kv/past?ttl=1h', { method: 'PUT', body: 'old' });
   await json('kv/past', { method: 'PUT', body: 'new' });
-  assert.is(await (await ask(`kv/past?revision=${revision}`)).text(), 'old');
+  assert.is(await (await sendRequest(`kv/past?revision=${revision}`)).text(), 'old');
   const entry = await json(`kv/past?revision=${revision}`, { headers: { accept: 'application/json' } });
   assert.ok(entry.expiresAtMs > Date.now() + 3_000_000);
   assert.match((await json('kv/past?ttl=soon', { method: 'PUT', body: 'x' }, 400)).detail, /ttl is "soon"/);
@@ -113,7 +114,7 @@ test('a transaction and a batch, with bytes and conditions', async () => {
     { type: 'put', key: 'txn/b', value: '/wA=', valueEncoding: 'base64', ttlMs: 60_000 },
   ];
   assert.is((await post('batch', { operations })).succeeded, true);
-  assert.equal(new Uint8Array(await (await ask('kv/txn/b')).arrayBuffer()), Uint8Array.of(0xff, 0));
+  assert.equal(new Uint8Array(await (await sendRequest('kv/txn/b')).arrayBuffer()), Uint8Array.of(0xff, 0));
   const request = {
     compare: [{ key: 'txn/a', value: 'text' }],
     then: [
@@ -168,7 +169,7 @@ test('keys go with their lease, which is kept alive, looked at and ended', async
 
 test('a snapshot is a file to restore from', async () => {
   await json('kv/saved', { method: 'PUT', body: 'x'.repeat(3_000_000) });
-  const response = await ask('snapshot');
+  const response = await sendRequest('snapshot');
   const bytes = new Uint8Array(await response.arrayBuffer());
   assert.is(response.headers.get('content-length'), String(bytes.length));
   const directory = temporaryDirectory();
@@ -196,7 +197,7 @@ test('a watch tells every revision once, and goes on where a browser was cut off
   await store.close();
   const read = async (path: string, headers: Record<string, string>, messages: number) => {
     const stop = new AbortController();
-    const response = await ask(path, { headers, signal: stop.signal });
+    const response = await sendRequest(path, { headers, signal: stop.signal });
     assert.is(response.headers.get('content-type'), 'text/event-stream');
     let text = '';
     for await (const part of response.body!.pipeThrough(new TextDecoderStream())) {
@@ -236,10 +237,10 @@ test('who may not do something is told so; a token spares the password', async (
   ])
     assert.is((await kvorum([...args, ...flags])).status, 0);
   const basic = (pair: string) => ({ authorization: `Basic ${Buffer.from(pair).toString('base64')}` });
-  const refused = await ask('kv/past');
+  const refused = await sendRequest('kv/past');
   assert.equal([refused.status, refused.headers.get('www-authenticate')], [401, 'Basic realm="kvorum"']);
   assert.is((await json('kv/past', { headers: basic('root:guess') }, 401)).code, 'AUTH_FAILED');
-  assert.is(await (await ask('kv/past', { headers: basic('root:secret') })).text(), 'new');
+  assert.is(await (await sendRequest('kv/past', { headers: basic('root:secret') })).text(), 'new');
   const { token } = await json('login', { method: 'POST', headers: basic('root:secret') });
   const post = (path: string, headers: Record<string, string>, status: number, body?: string) =>
     json(path, { method: 'POST', headers, ...(body && { body }) }, status);
@@ -259,7 +260,10 @@ test('who may not do something is told so; a token spares the password', async (
     );
   await write('own', known, 200);
   await write('own', {}, 401);
-  assert.is(await (await ask('kv/past', { headers: { authorization: `Bearer ${token}` } })).text(), 'new');
+  assert.is(
+    await (await sendRequest('kv/past', { headers: { authorization: `Bearer ${token}` } })).text(),
+    'new',
+  );
   assert.is(
     (await json('kv/past', { headers: { authorization: 'Bearer x.1' } }, 401)).code,
     'UNAUTHENTICATED',
@@ -268,7 +272,7 @@ test('who may not do something is told so; a token spares the password', async (
 
 test('what does not exist is named', async () => {
   assert.match((await json('nothing', {}, 404)).detail, 'nothing at /v1/nothing');
-  assert.is((await ask('kv/a', { method: 'POST' })).headers.get('allow'), 'GET, HEAD, PUT, DELETE');
+  assert.is((await sendRequest('kv/a', { method: 'POST' })).headers.get('allow'), 'GET, HEAD, PUT, DELETE');
   await json('kv', { method: 'PUT', body: 'x' }, 405);
 });
 

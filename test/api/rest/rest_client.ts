@@ -10,13 +10,13 @@ export class RestClient {
   }
 
   /** @param path without `/v1/` */
-  ask(path: string, options: RequestInit = {}): Promise<Response> {
+  request(path: string, options: RequestInit = {}): Promise<Response> {
     return fetch(`http://${this.#address}/v1/${path}`, options);
   }
 
   /** Sends a request, asserts the response status and returns the parsed body. */
   async json(path: string, options: RequestInit = {}, status = 200) {
-    const response = await this.ask(path, options);
+    const response = await this.request(path, options);
     const text = await response.text();
     assert.is(response.status, status, `${path}: ${text}`);
     return JSON.parse(text);

@@ -4,24 +4,24 @@ import { silentLogger } from '../../../src/observability/logger.ts';
 import { startServer } from '../../../src/server.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
-import { startOneServer } from '../conformance/one_server.ts';
+import { startTestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
-const shown = async (response: Response): Promise<unknown[]> => {
+const retryFields = async (response: Response): Promise<unknown[]> => {
   const { code, retryable } = (await response.json()) as { code: string; retryable: boolean };
   return [response.status, code, retryable, response.headers.get('retry-after')];
 };
 
 test('a client that asks too often', async () => {
-  const one = await startOneServer();
+  const one = await startTestServer();
   const store = one.embedded();
   await store.upkeep.setQuota('slow/', { maxRequestsPerSecond: 1 });
   const rest = new RestClient(one.tcp);
   const asked = await Promise.all(
-    Array.from({ length: 20 }, () => rest.ask('kv/slow/a', { method: 'PUT', body: 'x' })),
+    Array.from({ length: 20 }, () => rest.request('kv/slow/a', { method: 'PUT', body: 'x' })),
   );
   const refused = asked.find(({ status }) => status !== 200);
-  assert.equal(await shown(refused!), [429, 'RATE_LIMITED', true, '1']);
+  assert.equal(await retryFields(refused!), [429, 'RATE_LIMITED', true, '1']);
   await store.close();
   await one.stop();
 });
@@ -41,7 +41,7 @@ test('a node without a leader', async () => {
     founders: { id: 1, members },
   });
   const rest = new RestClient(server.clientAddress);
-  assert.equal(await shown(await rest.ask('kv/a', { method: 'PUT', body: 'x' })), [
+  assert.equal(await retryFields(await rest.request('kv/a', { method: 'PUT', body: 'x' })), [
     503,
     'NO_LEADER',
     true,

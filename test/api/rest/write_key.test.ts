@@ -2,32 +2,32 @@
 import * as assert from 'uvu/assert';
 import { writeIdOf } from '../../../src/service/write_key.ts';
 import { test } from '../../suite.ts';
-import { type OneServer, startOneServer } from '../conformance/one_server.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
-let one: OneServer;
+let testServer: TestServer;
 let rest: RestClient;
 test.before(async () => {
-  one = await startOneServer();
-  rest = new RestClient(one.tcp);
+  testServer = await startTestServer();
+  rest = new RestClient(testServer.tcp);
 });
-test.after(() => one.stop());
+test.after(() => testServer.stop());
 
-const open = async (): Promise<number> => (await rest.post('sessions')).session;
-const revision = (): number => one.server.service.status().revision;
+const openSession = async (): Promise<number> => (await rest.post('sessions')).session;
+const revision = (): number => testServer.server.service.status().revision;
 
 /**
  * Sends a request several times and asserts that the repeats return the same response and change no visible
  * state.
  */
-async function asked(
+async function sendRepeatedly(
   path: string,
   options: RequestInit,
   key: string,
 ): Promise<{ status: number; body: Record<string, unknown> }> {
   const request = { ...options, headers: { ...options.headers, 'idempotency-key': key } };
   const shown = async () => {
-    const response = await rest.ask(path, request);
+    const response = await rest.request(path, request);
     return { status: response.status, etag: response.headers.get('etag'), body: await response.json() };
   };
   const first = await shown();
@@ -38,9 +38,10 @@ async function asked(
 }
 
 test('each kind of write is applied once and answered alike', async () => {
-  const session = await open();
+  const session = await openSession();
   let sequence = 0;
-  const write = (path: string, options: RequestInit) => asked(path, options, `${session}.${++sequence}`);
+  const write = (path: string, options: RequestInit) =>
+    sendRepeatedly(path, options, `${session}.${++sequence}`);
   const post = (path: string, body?: object) =>
     write(path, { method: 'POST', ...(body && { body: JSON.stringify(body) }) });
   const put = (path: string, headers = {}) => write(path, { method: 'PUT', body: 'x', headers });
@@ -63,7 +64,7 @@ test('each kind of write is applied once and answered alike', async () => {
 });
 
 test('answers of the last thousand writes are kept', async () => {
-  const session = await open();
+  const session = await openSession();
   const put = (sequence: number, status: number) =>
     rest.json(
       'kv/old',
@@ -80,7 +81,7 @@ test('answers of the last thousand writes are kept', async () => {
 });
 
 test('a key that is malformed, of no session or used before is rejected, and nothing written', async () => {
-  const session = await open();
+  const session = await openSession();
   const write = (key: string, status: number, method = 'PUT') =>
     rest.json(
       'kv/never',
@@ -112,7 +113,7 @@ test('a write that no key can protect says so', async () => {
     (await rest.json('increment', request, 400)).detail,
     'POST /v1/increment takes no Idempotency-Key',
   );
-  assert.is((await rest.ask('status', { headers })).status, 200);
+  assert.is((await rest.request('status', { headers })).status, 200);
 });
 
 test.run();

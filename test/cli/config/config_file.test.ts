@@ -25,7 +25,7 @@ const CLEAN = {
   storage: { memtableSizeBytes: 67_108_864, relaxedFlushMs: 50 },
   node: { tokenTtlMs: 600_000, logLevel: 'warn' },
 };
-const TYPED = `{
+const HANDWRITTEN_JSON = `{
   // how much stays in memory
   "storage": { "memtableSizeBytes": "64MB", "relaxedFlushMs": 50, },
   /* sign in again after ten minutes */
@@ -43,10 +43,10 @@ node:
 
 test('comments, trailing commas, units, line ends, byte order marks and UTF-16', () => {
   assert.equal(read(JSON.stringify(CLEAN)), CLEAN);
-  assert.equal(read(TYPED), CLEAN);
-  assert.equal(read(TYPED.replaceAll('\n', '\r\n')), CLEAN);
-  assert.equal(read(`\ufeff${TYPED}`), CLEAN);
-  const utf16 = Buffer.from(`\ufeff${TYPED}`, 'utf16le');
+  assert.equal(read(HANDWRITTEN_JSON), CLEAN);
+  assert.equal(read(HANDWRITTEN_JSON.replaceAll('\n', '\r\n')), CLEAN);
+  assert.equal(read(`\ufeff${HANDWRITTEN_JSON}`), CLEAN);
+  const utf16 = Buffer.from(`\ufeff${HANDWRITTEN_JSON}`, 'utf16le');
   assert.equal(read(utf16), CLEAN);
   assert.equal(read(Buffer.from(utf16).swap16()), CLEAN);
   assert.equal(read('{}'), {});
@@ -59,7 +59,7 @@ test('YAML', () => {
   assert.equal(read('node:\n  # logLevel: warn\nserver:\n', 'empty.yaml'), { node: {}, server: {} });
 });
 
-const WRONG: readonly [content: string, says: RegExp, name?: string][] = [
+const INVALID_CASES: readonly [content: string, says: RegExp, name?: string][] = [
   ['', /line 1: .*(empty|ValueExpected)/],
   ['{\n  "node": {\n}', /line 3: is not JSON: CloseBraceExpected/],
   ['[1]', /holds no object/],
@@ -81,7 +81,7 @@ const WRONG: readonly [content: string, says: RegExp, name?: string][] = [
 ];
 
 test('what is wrong is said with its line', () => {
-  for (const [content, says, name] of WRONG) {
+  for (const [content, says, name] of INVALID_CASES) {
     try {
       read(content, name);
     } catch (error) {

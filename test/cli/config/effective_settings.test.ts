@@ -21,13 +21,13 @@ import { test } from '../../suite.ts';
 const directory = mkdtempSync(join(tmpdir(), 'kvorum-settings-'));
 test.after(() => rmSync(directory, { recursive: true }));
 
-function fileOf(content: string, name = 'kvorum.yaml') {
+function writeConfig(content: string, name = 'kvorum.yaml') {
   const path = join(directory, name);
   writeFileSync(path, content);
   return path;
 }
 
-async function refusal(work: () => unknown) {
+async function configErrorOf(work: () => unknown) {
   try {
     await work();
   } catch (error) {
@@ -39,7 +39,7 @@ async function refusal(work: () => unknown) {
 }
 
 test('options come before the environment, that before a file, and that before the defaults', async () => {
-  const config = fileOf('node:\n  logLevel: warn\n  historyHours: 5\nstorage:\n  relaxedFlushMs: 1s\n');
+  const config = writeConfig('node:\n  logLevel: warn\n  historyHours: 5\nstorage:\n  relaxedFlushMs: 1s\n');
   process.env['KVORUM_NODE_HISTORY_HOURS'] = '7';
   process.env['KVORUM_NODE_LOG_LEVEL'] = 'error';
   process.env['KVORUM_NODE_TOKEN_TTL_MS'] = '';
@@ -60,31 +60,34 @@ test('options come before the environment, that before a file, and that before t
 });
 
 test('what an option replaces is not judged, what is in force is named with its place', async () => {
-  const config = fileOf('node:\n  logLevel: loud\n');
+  const config = writeConfig('node:\n  logLevel: loud\n');
   assert.is((await readSettings({ config, logLevel: 'warn' })).config.node.logLevel, 'warn');
   assert.match(
-    await refusal(() => readSettings({ config })),
+    await configErrorOf(() => readSettings({ config })),
     /kvorum\.yaml, line 2: .*node\.logLevel is "loud"/,
   );
-  assert.match(await refusal(() => readSettings({ listen: 'here' })), /^--listen: .*clientListen is "here"/);
+  assert.match(
+    await configErrorOf(() => readSettings({ listen: 'here' })),
+    /^--listen: .*clientListen is "here"/,
+  );
   const variables = environmentSettings({ KVORUM_STORAGE_MEMTABLE_SIZE_BYTES: 'much' });
   assert.match(
-    await refusal(() => effectiveSettings([variables])),
+    await configErrorOf(() => effectiveSettings([variables])),
     /^KVORUM_STORAGE_MEMTABLE_SIZE_BYTES: .*memtableSizeBytes is "much"/,
   );
 });
 
 test('a setting that contradicts another one is named with its place, too', async () => {
-  const config = fileOf('raft:\n  heartbeatTicks: 10\n  electionTicks: 12\n');
-  assert.match(await refusal(() => readSettings({ config })), /line 3: .*electionTicks is 12/);
+  const config = writeConfig('raft:\n  heartbeatTicks: 10\n  electionTicks: 12\n');
+  assert.match(await configErrorOf(() => readSettings({ config })), /line 3: .*electionTicks is 12/);
 });
 
 test('every setting has a variable of its own, and takes its default from it', () => {
   const names = knownSettings().map(({ section, name }) => variableOf(section, name));
   assert.is(new Set(names).size, names.length);
   const environment: Record<string, string> = {};
-  for (const { section, name, usual } of knownSettings())
-    if (usual !== undefined) environment[variableOf(section, name)] = String(usual);
+  for (const { section, name, defaultValue } of knownSettings())
+    if (defaultValue !== undefined) environment[variableOf(section, name)] = String(defaultValue);
   assert.equal(effectiveSettings([environmentSettings(environment)]).config, parseConfig({}));
 });
 
@@ -110,18 +113,22 @@ test('variables that were meant to be settings are told, those of others are not
 
 test('what is printed as YAML means the same when it is read again', async () => {
   const settings = await readSettings({
-    config: fileOf('storage: { blockCacheBytes: 1GB, compactionRateBytes: 3000000 }'),
+    config: writeConfig('storage: { blockCacheBytes: 1GB, compactionRateBytes: 3000000 }'),
     etcdListen: 'none',
     listen: '[::1]:7400',
   });
-  const again = effectiveSettings([readConfigFile(fileOf(settingsAsYaml(settings, false), 'printed.yaml'))]);
+  const again = effectiveSettings([
+    readConfigFile(writeConfig(settingsAsYaml(settings, false), 'printed.yaml')),
+  ]);
   assert.equal(again.config, settings.config);
-  const given = effectiveSettings([readConfigFile(fileOf(settingsAsYaml(settings, true), 'given.yaml'))]);
+  const given = effectiveSettings([
+    readConfigFile(writeConfig(settingsAsYaml(settings, true), 'given.yaml')),
+  ]);
   assert.equal(given.given, settings.given);
   assert.equal(settingsAsJson(settings, true)['server.etcdListen'], { value: 'none', from: '--etcd-listen' });
   const nothing = await readSettings({});
   assert.equal(
-    effectiveSettings([readConfigFile(fileOf(settingsAsYaml(nothing, true)))]).config,
+    effectiveSettings([readConfigFile(writeConfig(settingsAsYaml(nothing, true)))]).config,
     parseConfig({}),
   );
 });

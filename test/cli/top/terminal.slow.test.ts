@@ -7,7 +7,7 @@ import { execFile, spawn } from 'node:child_process';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import {
-  endAll,
+  killAll,
   kvorum,
   type ServedNode,
   serve,
@@ -20,8 +20,8 @@ import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
 
-const ENTERED = '\x1b[?1049h';
-const LEFT = '\x1b[?7h\x1b[?25h\x1b[?1049l';
+const ENTER_ALT_SCREEN = '\x1b[?1049h';
+const LEAVE_ALT_SCREEN = '\x1b[?7h\x1b[?25h\x1b[?1049l';
 
 const directory = temporaryDirectory();
 const nodes: ServedNode[] = [];
@@ -59,7 +59,7 @@ class Terminal {
     whenTestEnds(() => this.#child.kill('SIGKILL'));
   }
 
-  shows(pattern: RegExp): Promise<void> {
+  waitForOutput(pattern: RegExp): Promise<void> {
     return eventually(`${pattern} on the screen`, () => {
       if (pattern.test(this.output)) return true;
       throw new Error(JSON.stringify(this.output.slice(-1_500)));
@@ -86,21 +86,22 @@ class Terminal {
     const settings = this.output.split(/\r?\n/).filter((line) => /^[0-9a-f]+(:[0-9a-f]+){10,}$/.test(line));
     assert.is(settings.length, 2, this.output);
     assert.is(settings[0], settings[1]);
-    assert.is(this.output.split(ENTERED).length, this.output.split(LEFT).length);
+    assert.is(this.output.split(ENTER_ALT_SCREEN).length, this.output.split(LEAVE_ALT_SCREEN).length);
     return Number(/status (\d+)/.exec(this.output)?.[1]);
   }
 }
 
 test('keys and signals end it, and the terminal is as before', async () => {
   const terminals = [new Terminal(), new Terminal(), new Terminal()] as const;
-  for (const terminal of terminals) await terminal.shows(/1 {2}leader {3}ok[\s\S]* 2 {2}learner {2}ok/);
+  for (const terminal of terminals)
+    await terminal.waitForOutput(/1 {2}leader {3}ok[\s\S]* 2 {2}learner {2}ok/);
   await terminals[0].widen(160);
-  await terminals[0].shows(/version {2}clients/);
+  await terminals[0].waitForOutput(/version {2}clients/);
   // No shell could resume the process here, so it keeps running after Ctrl-Z.
-  const pictures = terminals[1].output.split(ENTERED).length;
+  const pictures = terminals[1].output.split(ENTER_ALT_SCREEN).length;
   terminals[1].type('\x1a');
   await eventually('the screen to come back', () =>
-    terminals[1].output.split(ENTERED).length > pictures ? true : undefined,
+    terminals[1].output.split(ENTER_ALT_SCREEN).length > pictures ? true : undefined,
   );
   terminals[0].type('q');
   terminals[1].type('\x03');
@@ -110,19 +111,19 @@ test('keys and signals end it, and the terminal is as before', async () => {
 
 test('a node that goes down stays on the screen; one that cannot be reached at all is an error like everywhere', async () => {
   const terminal = new Terminal({ NO_COLOR: '1' });
-  await terminal.shows(/2 of 2 members answer/);
+  await terminal.waitForOutput(/2 of 2 members answer/);
   signal(nodes[1]!.pid, 'SIGKILL');
-  await terminal.shows(/1 of 2 members answer/);
-  await terminal.shows(/2 {2}learner {2}down/);
+  await terminal.waitForOutput(/1 of 2 members answer/);
+  await terminal.waitForOutput(/2 {2}learner {2}down/);
   signal(nodes[0]!.pid, 'SIGKILL');
-  await terminal.shows(/0 of 2 members answer/);
+  await terminal.waitForOutput(/0 of 2 members answer/);
   terminal.type('q');
   assert.is(await terminal.status(), 0);
   assert.not.ok(terminal.output.includes('\x1b[31m'));
 
   const nobody = new Terminal({}, '127.0.0.1:1');
   assert.is(await nobody.status(), 1);
-  assert.not.ok(nobody.output.includes(ENTERED));
+  assert.not.ok(nobody.output.includes(ENTER_ALT_SCREEN));
 });
 
 test('where nothing can be drawn over it prints one table', async () => {
@@ -142,6 +143,6 @@ test('where nothing can be drawn over it prints one table', async () => {
   assert.is((await kvorum(['top', '--interval', '5', '--endpoints', node.endpoint])).status, 1);
 });
 
-test.after(endAll);
+test.after(killAll);
 
 test.run();

@@ -24,7 +24,7 @@ function member(id: number, more: Partial<MemberInfo> = {}): MemberInfo {
   return { id, ...addresses, role: 'voter', leader: id === 1, matchIndex: 500, ...more };
 }
 
-const busy = (reads: number, writes: number): Record<string, number> => ({
+const loadMetrics = (reads: number, writes: number): Record<string, number> => ({
   'activity{kind="reads"}': reads,
   'activity{kind="writes"}': writes,
   'activity_ms{kind="reads",quantile="0.99"}': 0.25,
@@ -40,8 +40,8 @@ const members = [member(1), member(2), member(3, { matchIndex: 200 }), member(4,
 const before: ClusterSample = {
   members,
   nodes: [
-    node(1, { role: 'leader', metrics: busy(100, 1_000) }),
-    node(2, { metrics: busy(50, 10) }),
+    node(1, { role: 'leader', metrics: loadMetrics(100, 1_000) }),
+    node(2, { metrics: loadMetrics(50, 10) }),
     node(4, { role: 'learner' }),
   ],
 };
@@ -49,11 +49,11 @@ const now: ClusterSample = {
   members,
   nodes: [
     node(1, {
-      ...{ role: 'leader', uptimeMs: 62_000, metrics: { ...busy(124_100, 1_003), ...conditions } },
+      ...{ role: 'leader', uptimeMs: 62_000, metrics: { ...loadMetrics(124_100, 1_003), ...conditions } },
       alarms: [{ type: 'nospace', member: 2, byNode: true }],
     }),
     // Node 2 has restarted, which reset its counters.
-    node(2, { uptimeMs: 1_000, pid: 9, appliedIndex: 480, health: 'NO_SPACE', metrics: busy(60, 20) }),
+    node(2, { uptimeMs: 1_000, pid: 9, appliedIndex: 480, health: 'NO_SPACE', metrics: loadMetrics(60, 20) }),
     node(4, { role: 'learner', version: '0.1.0' }),
   ],
 };

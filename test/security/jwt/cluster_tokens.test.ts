@@ -6,22 +6,22 @@ import { parseConfig } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
 import type { JwtTokens } from '../../../src/security/jwt/jwt_port.ts';
 import { openJwtTokens } from '../../../src/security/jwt/jwt_tokens.ts';
-import { endAll, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { killAll, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { RecordedLogger } from '../../recorded_logger.ts';
 import { test } from '../../suite.ts';
 import { TestTime } from '../../test_time.ts';
 import { eventually } from '../../waiting.ts';
-import { ecKeys, file, privatePem, publicPem, signed, unsigned } from './jwt_lab.ts';
+import { ecKeys, privatePem, publicPem, signedJwt, unsignedJwt, writePrivateFile } from './jwt_lab.ts';
 
 const directory = temporaryDirectory();
 const [pair, other] = [ecKeys(), ecKeys()];
-const pub = file(directory, 'pub.pem', publicPem(pair));
-const priv = file(directory, 'priv.pem', privatePem(pair));
+const pub = writePrivateFile(directory, 'pub.pem', publicPem(pair));
+const priv = writePrivateFile(directory, 'priv.pem', privatePem(pair));
 const opened: JwtTokens[] = [];
 
 test.after(async () => {
   for (const tokens of opened) tokens.close();
-  await endAll();
+  await killAll();
 });
 
 async function open(token: string, time = new TestTime(), logger = new RecordedLogger()): Promise<JwtTokens> {
@@ -31,7 +31,7 @@ async function open(token: string, time = new TestTime(), logger = new RecordedL
 }
 
 /** Returns the code and message of an expected error. */
-async function failure(run: Promise<unknown>): Promise<string> {
+async function errorText(run: Promise<unknown>): Promise<string> {
   try {
     await run;
   } catch (error) {
@@ -52,9 +52,9 @@ test('a node accepts what another issued, and what etcd would have issued', asyn
   assert.equal([user, generation], ['ann', 7]);
   const claims = JSON.parse(Buffer.from(token.split('.')[1]!, 'base64url').toString());
   assert.equal(claims, { username: 'ann', revision: 3, generation: 7, exp: 600 });
-  const ofEtcd = await signed({ username: 'ann', revision: 1, exp: 600 }, pair);
+  const ofEtcd = await signedJwt({ username: 'ann', revision: 1, exp: 600 }, pair);
   assert.is((await verifying.check(ofEtcd)).generation, undefined, 'names only a user');
-  assert.is((await verifying.check(await signed({ username: 'ann', exp: 600 }, pair))).user, 'ann');
+  assert.is((await verifying.check(await signedJwt({ username: 'ann', exp: 600 }, pair))).user, 'ann');
 });
 
 test('what is refused, and why', async () => {
@@ -64,33 +64,33 @@ test('what is refused, and why', async () => {
   const claims = { username: 'ann', exp: 1_600 };
   const publicAsSecret = { privateKey: Buffer.from(publicPem(pair)) };
   const cases: [string, string | Promise<string>][] = [
-    ['it has expired', signed({ ...claims, exp: 990 }, pair)],
-    ['it is not valid yet', signed({ ...claims, nbf: 1_010 }, pair)],
-    ['its signature is wrong', signed(claims, other)],
-    ['it is signed with a method that is not allowed', unsigned(claims)],
-    ['it is signed with a method that is not allowed', signed(claims, publicAsSecret, { alg: 'HS256' })],
-    ['it has no claim exp', signed({ username: 'ann' }, pair)],
-    ['it has no claim username', signed({ exp: 1_600 }, pair)],
+    ['it has expired', signedJwt({ ...claims, exp: 990 }, pair)],
+    ['it is not valid yet', signedJwt({ ...claims, nbf: 1_010 }, pair)],
+    ['its signature is wrong', signedJwt(claims, other)],
+    ['it is signed with a method that is not allowed', unsignedJwt(claims)],
+    ['it is signed with a method that is not allowed', signedJwt(claims, publicAsSecret, { alg: 'HS256' })],
+    ['it has no claim exp', signedJwt({ username: 'ann' }, pair)],
+    ['it has no claim username', signedJwt({ exp: 1_600 }, pair)],
     ['it is malformed', 'rubbish.in.parts'],
     ['it is malformed', '..'],
   ];
   for (const [why, token] of cases)
     assert.is(
-      await failure(tokens.check(await token)),
+      await errorText(tokens.check(await token)),
       `UNAUTHENTICATED: the token is not valid here: ${why}`,
     );
-  assert.ok(await tokens.check(await signed({ ...claims, exp: 997 }, pair)), 'clocks may differ a little');
+  assert.ok(await tokens.check(await signedJwt({ ...claims, exp: 997 }, pair)), 'clocks may differ a little');
 });
 
 test('keys in the form that other systems write them', async () => {
   const windows = (text: string): string => `\uFEFF${text.replaceAll('\n', '\r\n')}`;
   const [pubFile, privFile] = [
-    file(directory, 'pub_windows.pem', windows(publicPem(pair))),
-    file(directory, 'priv_windows.pem', windows(privatePem(pair))),
+    writePrivateFile(directory, 'pub_windows.pem', windows(publicPem(pair))),
+    writePrivateFile(directory, 'priv_windows.pem', windows(privatePem(pair))),
   ];
   const tokens = await open(`jwt,pub-key=${pubFile},priv-key=${privFile},sign-method=ES256`);
   assert.is((await tokens.check((await tokens.issue('ann', 1, 1)).token)).user, 'ann');
-  const secret = file(directory, 'secret', 'x'.repeat(40));
+  const secret = writePrivateFile(directory, 'secret', 'x'.repeat(40));
   const symmetric = await open(`jwt,priv-key=${secret},sign-method=HS256`);
   assert.is((await symmetric.check((await symmetric.issue('ann', 1, 1)).token)).user, 'ann');
   for (const [method, keys] of [
@@ -98,18 +98,21 @@ test('keys in the form that other systems write them', async () => {
     ['ES384', ecKeys('P-384')],
     ['PS256', generateKeyPairSync('rsa', { modulusLength: 2_048 })],
   ] as const) {
-    const key = file(directory, `${method}.pem`, privatePem(keys));
+    const key = writePrivateFile(directory, `${method}.pem`, privatePem(keys));
     const signing = await open(`jwt,priv-key=${key},sign-method=${method}`);
     assert.is((await signing.check((await signing.issue('ann', 1, 1)).token)).user, 'ann', method);
   }
 });
 
 test('a key that does not fit stops the start, and the error says why', async () => {
-  const [short, rubbish] = [file(directory, 'short', 'secret'), file(directory, 'rubbish', 'no key')];
-  const broken = file(directory, 'broken', publicPem(pair).replace('M', 'N'));
-  const shared = file(directory, 'shared.pem', privatePem(pair));
+  const [short, rubbish] = [
+    writePrivateFile(directory, 'short', 'secret'),
+    writePrivateFile(directory, 'rubbish', 'no key'),
+  ];
+  const broken = writePrivateFile(directory, 'broken', publicPem(pair).replace('M', 'N'));
+  const shared = writePrivateFile(directory, 'shared.pem', privatePem(pair));
   chmodSync(shared, 0o644);
-  const alone = file(directory, 'other.pem', publicPem(other));
+  const alone = writePrivateFile(directory, 'other.pem', publicPem(other));
   for (const [options, why] of [
     [`pub-key=${directory}/none,sign-method=ES256`, 'cannot be read: ENOENT'],
     [`pub-key=${pub},sign-method=RS256`, 'a key of the kind prime256v1, which does not fit RS256 (rsa)'],
@@ -123,7 +126,7 @@ test('a key that does not fit stops the start, and the error says why', async ()
     [`priv-key=${pub},sign-method=HS256`, 'holds a public key'],
     [`pub-key=${alone},priv-key=${priv},sign-method=ES256`, 'does not hold the public key of'],
   ] as const) {
-    const said = await failure(open(`jwt,${options}`));
+    const said = await errorText(open(`jwt,${options}`));
     assert.ok(said.startsWith('CONFIG_INVALID') && said.includes(why), said);
     assert.not.match(said, 'MIG', 'nothing of a key');
   }
@@ -132,33 +135,33 @@ test('a key that does not fit stops the start, and the error says why', async ()
 test('a signing key is replaced while tokens of both are in use', async () => {
   const [time, logger] = [new TestTime(), new RecordedLogger()];
   const [pubFile, privFile] = [
-    file(directory, 'pub_now.pem', publicPem(pair)),
-    file(directory, 'priv_now.pem', privatePem(pair)),
+    writePrivateFile(directory, 'pub_now.pem', publicPem(pair)),
+    writePrivateFile(directory, 'priv_now.pem', privatePem(pair)),
   ];
   const tokens = await open(`jwt,pub-key=${pubFile},priv-key=${privFile},sign-method=ES256`, time, logger);
   const reread = (lines: number): Promise<true> =>
     eventually('the files to be read again', async () => {
-      await time.pass(1_000);
+      await time.advance(1_000);
       return logger.lines.length >= lines ? true : undefined;
     });
   const before = await tokens.issue('ann', 1, 1);
   const version = tokens.keysVersion;
-  file(directory, 'pub_now.pem', publicPem(pair) + publicPem(other));
+  writePrivateFile(directory, 'pub_now.pem', publicPem(pair) + publicPem(other));
   await reread(1);
   assert.ok(tokens.keysVersion > version, 'what was checked before is checked again');
-  file(directory, 'priv_now.pem', privatePem(other));
+  writePrivateFile(directory, 'priv_now.pem', privatePem(other));
   await reread(2);
   const after = await tokens.issue('ann', 1, 1);
   for (const { token } of [before, after]) assert.is((await tokens.check(token)).user, 'ann');
-  file(directory, 'pub_now.pem', publicPem(other));
+  writePrivateFile(directory, 'pub_now.pem', publicPem(other));
   await reread(3);
-  assert.match(await failure(tokens.check(before.token)), 'its signature is wrong');
+  assert.match(await errorText(tokens.check(before.token)), 'its signature is wrong');
 
   // A failed reload keeps the current keys and logs one warning.
   rmSync(pubFile);
   await reread(4);
-  for (let i = 0; i < 5; i++) await time.pass(1_000);
-  assert.equal(logger.of('warn'), ['the keys of tokens stay as they are: a file does not fit']);
+  for (let i = 0; i < 5; i++) await time.advance(1_000);
+  assert.equal(logger.messagesAt('warn'), ['the keys of tokens stay as they are: a file does not fit']);
   assert.is((await tokens.check(after.token)).user, 'ann');
 });
 

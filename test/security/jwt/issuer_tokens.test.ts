@@ -7,12 +7,21 @@ import { type ConfigInput, parseConfig } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
 import type { JwtTokens } from '../../../src/security/jwt/jwt_port.ts';
 import { openJwtTokens } from '../../../src/security/jwt/jwt_tokens.ts';
-import { endAll, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { killAll, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { RecordedLogger } from '../../recorded_logger.ts';
 import { test } from '../../suite.ts';
 import { TestTime } from '../../test_time.ts';
 import { eventually } from '../../waiting.ts';
-import { ecKeys, file, Issuer, type KeyPair, keySet, publicPem, signed, unsigned } from './jwt_lab.ts';
+import {
+  ecKeys,
+  Issuer,
+  type KeyPair,
+  keySet,
+  publicPem,
+  signedJwt,
+  unsignedJwt,
+  writePrivateFile,
+} from './jwt_lab.ts';
 
 const ISSUER = 'https://id.example.com/';
 const [first, second] = [ecKeys(), ecKeys()];
@@ -22,7 +31,7 @@ const opened: JwtTokens[] = [];
 test.after(async () => {
   for (const tokens of opened) tokens.close();
   await issuer.stop();
-  await endAll();
+  await killAll();
 });
 
 async function open(
@@ -37,14 +46,14 @@ async function open(
 }
 
 const tokenOf = (claims: Readonly<Record<string, unknown>>, keys: KeyPair, kid?: string): Promise<string> =>
-  signed(
+  signedJwt(
     { iss: ISSUER, aud: 'kvorum', sub: 'ann', exp: 3_600, ...claims },
     keys,
     kid === undefined ? {} : { kid },
   );
 
 /** Returns the token's user, or the error if the token is rejected. */
-async function said(tokens: JwtTokens, token: string | Promise<string>): Promise<string> {
+async function userOrError(tokens: JwtTokens, token: string | Promise<string>): Promise<string> {
   try {
     return (await tokens.check(await token)).user;
   } catch (error) {
@@ -55,7 +64,11 @@ async function said(tokens: JwtTokens, token: string | Promise<string>): Promise
 
 test('what the tokens of an issuer must say', async () => {
   const directory = temporaryDirectory();
-  const jwks = file(directory, 'jwks.json', JSON.stringify(await keySet({ a: first, b: second })));
+  const jwks = writePrivateFile(
+    directory,
+    'jwks.json',
+    JSON.stringify(await keySet({ a: first, b: second })),
+  );
   const time = new TestTime();
   const tokens = await open({ jwks, userPrefix: 'id-', rolesClaim: 'realm.roles' }, time);
   assert.is(tokens.issues, 'simple');
@@ -71,27 +84,30 @@ test('what the tokens of an issuer must say', async () => {
     [{ nbf: 10 }, 'it is not valid yet'],
     [{ sub: undefined }, 'it has no text in the claim sub'],
   ] as const)
-    assert.match(await said(tokens, tokenOf(claims, first, 'a')), answer);
-  assert.is(await said(tokens, tokenOf({}, second)), 'id-ann', 'a token that names no key');
-  assert.match(await said(tokens, tokenOf({}, ecKeys(), 'a')), 'its signature is wrong');
-  assert.match(await said(tokens, tokenOf({}, first, 'c')), 'unknown key');
-  assert.match(await said(tokens, unsigned({ iss: ISSUER, aud: 'kvorum', sub: 'ann' })), 'not allowed');
+    assert.match(await userOrError(tokens, tokenOf(claims, first, 'a')), answer);
+  assert.is(await userOrError(tokens, tokenOf({}, second)), 'id-ann', 'a token that names no key');
+  assert.match(await userOrError(tokens, tokenOf({}, ecKeys(), 'a')), 'its signature is wrong');
+  assert.match(await userOrError(tokens, tokenOf({}, first, 'c')), 'unknown key');
+  assert.match(
+    await userOrError(tokens, unsignedJwt({ iss: ISSUER, aud: 'kvorum', sub: 'ann' })),
+    'not allowed',
+  );
   const asSecret = { privateKey: Buffer.from(publicPem(first)) };
-  const forged = signed({ iss: ISSUER, aud: 'kvorum', sub: 'ann', exp: 3_600 }, asSecret, {
+  const forged = signedJwt({ iss: ISSUER, aud: 'kvorum', sub: 'ann', exp: 3_600 }, asSecret, {
     alg: 'HS256',
     kid: 'a',
   });
-  assert.match(await said(tokens, forged), 'not allowed');
+  assert.match(await userOrError(tokens, forged), 'not allowed');
   const { roles } = await tokens.check(await tokenOf({ realm: { roles: ['app', 7] } }, first, 'a'));
   assert.equal(roles, ['app']);
 
   const version = tokens.keysVersion;
-  file(directory, 'jwks.json', JSON.stringify(await keySet({ c: first })));
+  writePrivateFile(directory, 'jwks.json', JSON.stringify(await keySet({ c: first })));
   await eventually('the file to be read again', async () => {
-    await time.pass(1_000);
+    await time.advance(1_000);
     return tokens.keysVersion > version ? true : undefined;
   });
-  assert.is(await said(tokens, tokenOf({}, first, 'c')), 'id-ann');
+  assert.is(await userOrError(tokens, tokenOf({}, first, 'c')), 'id-ann');
 });
 
 test('an issuer that is down, comes back, and changes its key', async () => {
@@ -101,50 +117,53 @@ test('an issuer that is down, comes back, and changes its key', async () => {
   const tokens = await open({ jwks: issuer.url }, time, logger);
   const early = await tokenOf({}, first, 'a');
   const down = 'UNAVAILABLE: the keys of the token issuer cannot be fetched: ECONNREFUSED';
-  assert.is(await said(tokens, early), down);
+  assert.is(await userOrError(tokens, early), down);
   issuer.keys = await keySet({ a: first });
   await issuer.start();
-  assert.is(await said(tokens, early), down, 'nobody asks again at once');
-  await time.pass(2_000);
-  assert.is(await said(tokens, early), 'ann');
-  assert.is(issuer.fetched, 1);
+  assert.is(await userOrError(tokens, early), down, 'nobody asks again at once');
+  await time.advance(2_000);
+  assert.is(await userOrError(tokens, early), 'ann');
+  assert.is(issuer.fetchCount, 1);
 
   // Concurrent checks share one fetch of the new key, which waits for the minimum interval between fetches.
   issuer.keys = await keySet({ a: first, b: second });
   const late = await tokenOf({}, second, 'b');
-  const answers = Promise.all([said(tokens, late), said(tokens, tokenOf({}, first, 'unknown'))]);
-  assert.is(await said(tokens, early), 'ann', 'a known key waits for nothing');
+  const answers = Promise.all([
+    userOrError(tokens, late),
+    userOrError(tokens, tokenOf({}, first, 'unknown')),
+  ]);
+  assert.is(await userOrError(tokens, early), 'ann', 'a known key waits for nothing');
   await eventually('the answers', async () => {
-    await time.pass(100);
-    return issuer.fetched > 1 ? true : undefined;
+    await time.advance(100);
+    return issuer.fetchCount > 1 ? true : undefined;
   });
   const [user, refused] = await answers;
   assert.is(user, 'ann');
   assert.match(refused, 'unknown key');
-  assert.is(issuer.fetched, 2);
+  assert.is(issuer.fetchCount, 2);
 
   await issuer.stop();
-  await time.pass(700_000);
-  assert.is(await said(tokens, tokenOf({}, first, 'a')), 'ann', 'keys stay while the issuer is down');
-  await eventually('the log to say so', () => (logger.of('warn').length === 2 ? true : undefined));
-  assert.equal(logger.of('info'), ['the keys of the token issuer were fetched again']);
+  await time.advance(700_000);
+  assert.is(await userOrError(tokens, tokenOf({}, first, 'a')), 'ann', 'keys stay while the issuer is down');
+  await eventually('the log to say so', () => (logger.messagesAt('warn').length === 2 ? true : undefined));
+  assert.equal(logger.messagesAt('info'), ['the keys of the token issuer were fetched again']);
   assert.not.match(JSON.stringify(logger.lines), early.slice(0, 20), 'no token in the log');
 });
 
 test('rubbish cannot make a node hammer the issuer', async () => {
   issuer.keys = await keySet({ a: first });
   await issuer.start();
-  issuer.fetched = 0;
+  issuer.fetchCount = 0;
   const time = new TestTime();
   const tokens = await open({ jwks: issuer.url }, time);
-  assert.is(await said(tokens, tokenOf({}, first, 'a')), 'ann');
-  const rubbish = Array.from({ length: 300 }, (_, i) => said(tokens, tokenOf({}, second, `${i}`)));
+  assert.is(await userOrError(tokens, tokenOf({}, first, 'a')), 'ann');
+  const rubbish = Array.from({ length: 300 }, (_, i) => userOrError(tokens, tokenOf({}, second, `${i}`)));
   await eventually('the rubbish to be refused', async () => {
-    await time.pass(100);
-    return issuer.fetched > 1 ? true : undefined;
+    await time.advance(100);
+    return issuer.fetchCount > 1 ? true : undefined;
   });
   for (const answer of await Promise.all(rubbish)) assert.match(answer, 'unknown key');
-  assert.is(issuer.fetched, 2);
+  assert.is(issuer.fetchCount, 2);
 });
 
 test.run();

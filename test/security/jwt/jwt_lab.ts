@@ -18,13 +18,13 @@ export const privatePem = ({ privateKey }: KeyPair): string =>
   privateKey.export({ type: 'pkcs8', format: 'pem' }).toString();
 
 /** Writes a file that only its owner can read, and returns its path. */
-export function file(directory: string, name: string, text: string): string {
+export function writePrivateFile(directory: string, name: string, text: string): string {
   const path = `${directory}/${name}`;
   writeFileSync(path, text, { mode: 0o600 });
   return path;
 }
 
-export function signed(
+export function signedJwt(
   claims: JWTPayload,
   { privateKey }: { readonly privateKey: KeyObject | Uint8Array },
   header: { readonly alg?: string; readonly kid?: string } = {},
@@ -33,7 +33,7 @@ export function signed(
 }
 
 /** Returns a token with `alg: none` and no signature. */
-export function unsigned(claims: JWTPayload): string {
+export function unsignedJwt(claims: JWTPayload): string {
   const part = (value: object): string => Buffer.from(JSON.stringify(value)).toString('base64url');
   return `${part({ alg: 'none' })}.${part(claims)}.`;
 }
@@ -49,7 +49,7 @@ export async function keySet(keys: Readonly<Record<string, KeyPair>>): Promise<{
 /** A mock identity provider that serves its JWKS over HTTP on loopback. */
 export class Issuer {
   keys: object = { keys: [] };
-  fetched = 0;
+  fetchCount = 0;
   #server: Server | undefined;
   #port = 0;
 
@@ -60,7 +60,7 @@ export class Issuer {
   /** Starts listening. A restart reuses the previous port. */
   async start(): Promise<void> {
     const server = createServer((_request, response) => {
-      this.fetched++;
+      this.fetchCount++;
       response.setHeader('connection', 'close').end(JSON.stringify(this.keys));
     });
     await new Promise<void>((resolve) => server.listen(this.#port, '127.0.0.1', resolve));

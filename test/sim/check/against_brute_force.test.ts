@@ -17,7 +17,7 @@ const KINDS: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Generates up to seven operations with random results. Some fail and some never complete. */
-function wild(random: () => number, fs: readonly string[], values: number): HistoryEvent[] {
+function randomHistory(random: () => number, fs: readonly string[], values: number): HistoryEvent[] {
   const whole = (below: number): number => Math.floor(random() * below);
   const value = (): JsonValue => (random() < 0.15 ? null : whole(values));
   const events: HistoryEvent[] = [];
@@ -47,7 +47,11 @@ function wild(random: () => number, fs: readonly string[], values: number): Hist
   return events;
 }
 
-function agree(operations: readonly Operation[], model: Model, seen: { yes: number; no: number }): void {
+function assertCheckersAgree(
+  operations: readonly Operation[],
+  model: Model,
+  seen: { yes: number; no: number },
+): void {
   const expected = bruteForce(operations, model) ? 'linearizable' : 'not linearizable';
   if (expected === 'linearizable') seen.yes++;
   else seen.no++;
@@ -76,7 +80,11 @@ for (const model of [REGISTER, CAS_REGISTER, KV]) {
       const seen = { yes: 0, no: 0 };
       fc.assert(
         fc.property(fc.integer(), (seed) => {
-          agree(operationsOf(wild(seeded(seed), KINDS[model.name]!, values)), model, seen);
+          assertCheckersAgree(
+            operationsOf(randomHistory(seeded(seed), KINDS[model.name]!, values)),
+            model,
+            seen,
+          );
         }),
         { numRuns: RUNS },
       );
@@ -103,7 +111,7 @@ test('what a correct store answers is linearizable; with a lie, brute force deci
       };
       const operations = operationsOf(simulate(plan, seeded(seed)));
       if (!lies) assert.is(checkHistory(operations).verdict, 'linearizable', canonical(seed));
-      agree(operations, KV, seen);
+      assertCheckersAgree(operations, KV, seen);
     }),
     { numRuns: RUNS },
   );

@@ -28,11 +28,11 @@ function verdict(...lines: readonly string[]): string {
   return checkHistory(events(...lines)).verdict;
 }
 
-const accepted = (name: string, ...lines: readonly string[]): void => {
+const testAccepted = (name: string, ...lines: readonly string[]): void => {
   test(`accepted: ${name}`, () => assert.is(verdict(...lines), 'linearizable'));
 };
 
-const refused = (name: string, reason: RegExp, ...lines: readonly string[]): void => {
+const testRejected = (name: string, reason: RegExp, ...lines: readonly string[]): void => {
   test(`refused: ${name}`, () => {
     const result = checkHistory(events(...lines));
     assert.is(result.verdict, 'not linearizable');
@@ -40,11 +40,11 @@ const refused = (name: string, reason: RegExp, ...lines: readonly string[]): voi
   });
 };
 
-accepted('nothing at all');
-accepted('one after the other', '0 read', '0 ok null', '0 write 1', '0 ok', '0 read', '0 ok 1');
-accepted('a read beside a write sees the old value', '0 write 1', '1 read', '1 ok null', '0 ok');
-accepted('a read beside a write sees the new value', '0 write 1', '1 read', '1 ok 1', '0 ok');
-accepted(
+testAccepted('nothing at all');
+testAccepted('one after the other', '0 read', '0 ok null', '0 write 1', '0 ok', '0 read', '0 ok 1');
+testAccepted('a read beside a write sees the old value', '0 write 1', '1 read', '1 ok null', '0 ok');
+testAccepted('a read beside a write sees the new value', '0 write 1', '1 read', '1 ok 1', '0 ok');
+testAccepted(
   'a write without an answer took effect late',
   '0 write 1',
   '1 read',
@@ -52,10 +52,10 @@ accepted(
   '1 read',
   '1 ok 1',
 );
-accepted('a write without an answer never took effect', '0 write 1', '0 info', '1 read', '1 ok null');
-accepted('a write that failed', '0 write 1', '0 fail', '1 read', '1 ok null');
-accepted('a read of unknown answer', '0 write 1', '0 ok', '1 read', '1 info', '2 read', '2 fail');
-accepted(
+testAccepted('a write without an answer never took effect', '0 write 1', '0 info', '1 read', '1 ok null');
+testAccepted('a write that failed', '0 write 1', '0 fail', '1 read', '1 ok null');
+testAccepted('a read of unknown answer', '0 write 1', '0 ok', '1 read', '1 info', '2 read', '2 fail');
+testAccepted(
   'the same value written twice',
   '0 write 1',
   '1 write 2',
@@ -68,8 +68,8 @@ accepted(
   '3 ok 1',
   '2 ok',
 );
-accepted('a compare-and-set of a key that is not there', '0 cas [null,1]', '0 ok', '0 read', '0 ok 1');
-accepted(
+testAccepted('a compare-and-set of a key that is not there', '0 cas [null,1]', '0 ok', '0 read', '0 ok 1');
+testAccepted(
   'a compare-and-set without an answer that applied',
   '0 write 1',
   '0 ok',
@@ -77,7 +77,7 @@ accepted(
   '2 read',
   '2 ok 2',
 );
-accepted(
+testAccepted(
   'a deleted key',
   '0 put 1',
   '0 ok',
@@ -90,14 +90,14 @@ accepted(
   '0 get',
   '0 ok 2',
 );
-accepted(
+testAccepted(
   'objects whose names stand in another order',
   '0 write {"a":1,"b":2}',
   '0 ok',
   '0 read',
   '0 ok {"b":2,"a":1}',
 );
-accepted(
+testAccepted(
   'a process goes on after an unknown outcome',
   '0 write 1',
   '0 info',
@@ -107,8 +107,8 @@ accepted(
   '0 ok 1',
 );
 
-refused('a stale read', /can only be 2/, '0 write 1', '0 ok', '0 write 2', '0 ok', '1 read', '1 ok 1');
-refused(
+testRejected('a stale read', /can only be 2/, '0 write 1', '0 ok', '0 write 2', '0 ok', '1 read', '1 ok 1');
+testRejected(
   'reads that go back',
   /can only be 2/,
   '0 write 1',
@@ -119,10 +119,24 @@ refused(
   '1 read',
   '1 ok 1',
 );
-refused('an acknowledged write that is lost', /can only be 1/, '0 write 1', '0 ok', '0 read', '0 ok null');
-refused('a value that nobody wrote', /nobody had begun to write 7/, '0 write 1', '0 ok', '0 read', '0 ok 7');
-refused('a value from the future', /later, line 3/, '0 read', '0 ok 1', '1 write 1', '1 ok');
-refused(
+testRejected(
+  'an acknowledged write that is lost',
+  /can only be 1/,
+  '0 write 1',
+  '0 ok',
+  '0 read',
+  '0 ok null',
+);
+testRejected(
+  'a value that nobody wrote',
+  /nobody had begun to write 7/,
+  '0 write 1',
+  '0 ok',
+  '0 read',
+  '0 ok 7',
+);
+testRejected('a value from the future', /later, line 3/, '0 read', '0 ok 1', '1 write 1', '1 ok');
+testRejected(
   'a write that failed is read',
   /failed \(process 0, line 1\)/,
   '0 write 1',
@@ -130,8 +144,17 @@ refused(
   '1 read',
   '1 ok 1',
 );
-refused('a lost update', /cas x 1 to 3/, '0 write 1', '0 ok', '0 cas [1,2]', '1 cas [1,3]', '0 ok', '1 ok');
-refused(
+testRejected(
+  'a lost update',
+  /cas x 1 to 3/,
+  '0 write 1',
+  '0 ok',
+  '0 cas [1,2]',
+  '1 cas [1,3]',
+  '0 ok',
+  '1 ok',
+);
+testRejected(
   'two sides of a partition',
   /./,
   '0 write 1',
@@ -145,7 +168,7 @@ refused(
   '0 read',
   '0 ok 1',
 );
-refused(
+testRejected(
   'readers that disagree on an order',
   /./,
   '0 write 1',
@@ -159,7 +182,7 @@ refused(
   '0 ok',
   '1 ok',
 );
-refused(
+testRejected(
   'a write of unknown outcome that took effect twice',
   /./,
   '0 write 1',
@@ -171,7 +194,7 @@ refused(
   '1 read',
   '1 ok 1',
 );
-refused(
+testRejected(
   'a phantom after a delete',
   /can only be null/,
   '0 put 1',
@@ -181,7 +204,7 @@ refused(
   '0 get',
   '0 ok 1',
 );
-refused(
+testRejected(
   'a comparison that says it did not hold, and did',
   /: not so/,
   '0 write 1',
@@ -189,7 +212,7 @@ refused(
   '0 cas [1,2]',
   '0 ok [1,2] differs',
 );
-refused('1 is not "1"', /./, '0 write 1', '0 ok', '0 read', '0 ok "1"');
+testRejected('1 is not "1"', /./, '0 write 1', '0 ok', '0 read', '0 ok "1"');
 
 test('keys are checked by themselves, and the violation says which', () => {
   const history: HistoryEvent[] = [];

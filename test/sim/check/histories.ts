@@ -32,7 +32,7 @@ export function bruteForce(operations: readonly Operation[], model: Model): bool
   return search(happened, model.init);
 }
 
-export interface Simulated {
+export interface HistoryPlan {
   readonly operations: number;
   readonly processes: number;
   readonly keys: number;
@@ -52,7 +52,7 @@ export interface Simulated {
   readonly lies?: number;
 }
 
-interface Doing {
+interface PendingOperation {
   readonly event: HistoryEvent;
   /** Undefined until the operation takes effect. */
   answer?: HistoryEvent | undefined;
@@ -63,10 +63,10 @@ interface Doing {
  * Generates the client history of a correct store. Each operation takes effect atomically between its
  * invocation and its completion.
  */
-export function simulate(plan: Simulated, random: () => number): HistoryEvent[] {
+export function simulate(plan: HistoryPlan, random: () => number): HistoryEvent[] {
   const events: HistoryEvent[] = [];
   const state = new Map<string, JsonValue>();
-  const doing = new Map<number, Doing>();
+  const doing = new Map<number, PendingOperation>();
   const idle = Array.from({ length: plan.processes }, (_, i) => i);
   let nextProcess = plan.processes;
   let unknown = 0;
@@ -96,7 +96,7 @@ export function simulate(plan: Simulated, random: () => number): HistoryEvent[] 
     if (lost) unknown++;
     doing.set(process, { event, lost });
   };
-  const takeEffect = (one: Doing): void => {
+  const takeEffect = (one: PendingOperation): void => {
     const { event } = one;
     const key = String(event.key);
     const held = state.get(key) ?? null;
@@ -117,7 +117,7 @@ export function simulate(plan: Simulated, random: () => number): HistoryEvent[] 
       else one.answer = { ...ended, type: 'fail', value: event.value };
     }
   };
-  const end = (process: number, one: Doing): void => {
+  const end = (process: number, one: PendingOperation): void => {
     doing.delete(process);
     if (one.lost) {
       events.push({ process, type: 'info', f: one.event.f });
@@ -133,7 +133,7 @@ export function simulate(plan: Simulated, random: () => number): HistoryEvent[] 
     events.push(answer);
     idle.push(process);
   };
-  const late: Doing[] = [];
+  const late: PendingOperation[] = [];
   while (begun < plan.operations || doing.size > 0) {
     if (late.length > 0 && random() < 0.05) takeEffect(late.pop()!);
     if (begun < plan.operations && idle.length > 0 && random() < 0.5) {

@@ -8,7 +8,7 @@ import { detectModel } from '../../../src/history/model/models.ts';
 import { test } from '../../suite.ts';
 
 /** Returns the error message for an invalid history or model. */
-function problem(model: string | undefined, ...lines: readonly string[]): string {
+function historyError(model: string | undefined, ...lines: readonly string[]): string {
   try {
     checkHistory(parseHistory(lines.join('\n')), { model });
   } catch (error) {
@@ -84,22 +84,25 @@ test('a line that can not be read is named, and why', () => {
       [`{"process":0,"type":"invoke","f":"write","value":${'['.repeat(70)}${']'.repeat(70)}}`],
     ],
   ];
-  for (const [expected, lines] of cases) assert.match(problem(undefined, ...lines), expected);
+  for (const [expected, lines] of cases) assert.match(historyError(undefined, ...lines), expected);
 });
 
 test('operations that a model does not have, and keys that it needs', () => {
   assert.match(
-    problem('register', '{"process":0,"type":"invoke","f":"cas","value":[1,2]}'),
+    historyError('register', '{"process":0,"type":"invoke","f":"cas","value":[1,2]}'),
     /line 1: `cas` is no operation of the model register/,
   );
-  assert.match(problem('kv', READ), /line 1: `read` needs a `key`/);
-  assert.match(problem('txn', READ), /line 1: `read` is no operation of the model txn/);
-  assert.match(problem('unheard-of', READ), /model unheard-of, allowed: register, cas-register, kv, txn/);
+  assert.match(historyError('kv', READ), /line 1: `read` needs a `key`/);
+  assert.match(historyError('txn', READ), /line 1: `read` is no operation of the model txn/);
+  assert.match(
+    historyError('unheard-of', READ),
+    /model unheard-of, allowed: register, cas-register, kv, txn/,
+  );
 });
 
 test('a write may end without its value, or with null', () => {
-  assert.is(problem('register', WRITE, '{"process":0,"type":"ok"}'), 'was read');
-  assert.is(problem('register', WRITE, '{"process":0,"type":"ok","value":null}'), 'was read');
+  assert.is(historyError('register', WRITE, '{"process":0,"type":"ok"}'), 'was read');
+  assert.is(historyError('register', WRITE, '{"process":0,"type":"ok","value":null}'), 'was read');
 });
 
 test('without --model it is the narrowest that has all operations', () => {

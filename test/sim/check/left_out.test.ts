@@ -13,14 +13,14 @@ import { dependents } from '../../../src/history/search/dependents.ts';
 import { operationsFrom, startValues } from '../../../src/history/search/window.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { bruteForce, type Simulated, simulate } from './histories.ts';
+import { bruteForce, type HistoryPlan, simulate } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 300);
 const register = KV.register!;
 
 /** Returns a correct store's history, without irrelevant operations. */
-function sound(seed: number, values: number): Operation[] {
-  const plan: Simulated = {
+function correctHistory(seed: number, values: number): Operation[] {
+  const plan: HistoryPlan = {
     operations: 9,
     processes: 3,
     keys: 1,
@@ -37,7 +37,7 @@ function sound(seed: number, values: number): Operation[] {
 test('from any moment on, a linearizable history is linearizable from some value', () => {
   fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 1, 2, 3), (seed, values) => {
-      const operations = sound(seed, values);
+      const operations = correctHistory(seed, values);
       for (const { invokedAt } of operations) {
         const part = operationsFrom(operations, invokedAt, KV);
         const isFine = (init: JsonValue): boolean => bruteForce(part, { ...KV, init });
@@ -51,7 +51,7 @@ test('from any moment on, a linearizable history is linearizable from some value
 test('without a write and all that may have seen it, a linearizable history is linearizable', () => {
   fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 1, 2, 3), (seed, values) => {
-      const operations = sound(seed, values);
+      const operations = correctHistory(seed, values);
       const sets = dependents(operations, register);
       assert.ok(sets.length > 0 || operations.every(({ f }) => f === 'read' || f === 'cas'));
       for (const one of sets)

@@ -27,13 +27,13 @@ const KEYS = ['k/1', 'k/2', 'k/3', 'k/4', 'm/1', 'm/2'];
 const CLIENTS = 5;
 
 export function perfectRun(seed: number, count = 120): PerfectRun {
-  const run = new Maker(seed);
+  const run = new HistoryGenerator(seed);
   for (let at = 0; at < count; at++) run.next();
   run.expire(run.nowMs + 100_000);
   return { operations: run.operations, watchers: run.watch(), events: run.events };
 }
 
-class Maker {
+class HistoryGenerator {
   readonly operations: OperationRecord[] = [];
   readonly events: EventSeen[] = [];
   nowMs = 0;
@@ -45,11 +45,11 @@ class Maker {
   private readonly freeAt = new Array<number>(CLIENTS).fill(0);
   private readonly seen = new Array<number>(CLIENTS).fill(0);
   private readonly live = new Map<string, EntrySeen>();
-  private readonly past: Map<string, EntrySeen>[] = [];
+  private readonly statesByRevision: Map<string, EntrySeen>[] = [];
 
   constructor(seed: number) {
     this.draw = seeded(seed);
-    this.past[1] = new Map();
+    this.statesByRevision[1] = new Map();
   }
 
   next(): void {
@@ -86,7 +86,7 @@ class Maker {
     due.sort(([, a], [, b]) => a.expiresAtMs - b.expiresAtMs);
     for (const [key, { expiresAtMs }] of due) {
       this.nowMs = Math.max(this.nowMs, expiresAtMs);
-      this.begin(this.nowMs);
+      this.beginRevision(this.nowMs);
       this.remove(key);
       this.end();
     }
@@ -130,7 +130,7 @@ class Maker {
     const oldest = level === 'linearizable' ? this.revision : level === 'sequential' ? this.seen[client]! : 1;
     const shown = Math.max(1, oldest + this.int(this.revision - oldest + 1));
     const asked = this.draw() < 0.15 ? 1 + this.int(shown) : 0;
-    const state = this.past[asked === 0 ? shown : asked]!;
+    const state = this.statesByRevision[asked === 0 ? shown : asked]!;
     const base = { level, atRevision: asked, seenRevision: this.seen[client]!, revision: shown };
     if (this.draw() < 0.7) {
       const key = KEYS[this.int(KEYS.length)]!;
@@ -162,7 +162,7 @@ class Maker {
       'exists' in compare ? compare.exists === (entry !== undefined) : true,
     );
     const before = this.revision;
-    this.begin(this.nowMs);
+    this.beginRevision(this.nowMs);
     const results = (succeeded ? steps : elseSteps).map((step) => this.apply(step));
     this.end();
     const first = steps[0]!.type;
@@ -219,14 +219,15 @@ class Maker {
     }
   }
 
-  private begin(atMs: number): void {
+  private beginRevision(atMs: number): void {
     this.revision++;
     this.eventTimes.set(this.revision, atMs);
   }
 
   /** Completes the current revision, or rolls it back if it has no events. */
   private end(): void {
-    if (this.events.at(-1)?.revision === this.revision) this.past[this.revision] = new Map(this.live);
+    if (this.events.at(-1)?.revision === this.revision)
+      this.statesByRevision[this.revision] = new Map(this.live);
     else this.revision--;
   }
 

@@ -33,27 +33,31 @@ test('correct runs are accepted without a watcher of everything', () => {
 });
 
 /** Injects an anomaly into a run. Returns false if the run has no suitable place for it. */
-type Mistake = (run: PerfectRun, draw: () => number) => boolean;
+type AnomalyInjector = (run: PerfectRun, draw: () => number) => boolean;
 
-function anyOf<T>(list: readonly T[], draw: () => number): T | undefined {
+function pickRandom<T>(list: readonly T[], draw: () => number): T | undefined {
   return list[Math.floor(draw() * list.length)];
 }
 
-function answered(run: PerfectRun, kinds: readonly OperationRecord['kind'][]): OperationRecord[] {
+function successfulOperations(run: PerfectRun, kinds: readonly OperationRecord['kind'][]): OperationRecord[] {
   return run.operations.filter(({ outcome, kind }) => outcome === 'ok' && kinds.includes(kind));
 }
 
 /** Replaces an operation by a changed copy. */
-function change(run: PerfectRun, operation: OperationRecord, changes: Partial<OperationRecord>): true {
+function replaceOperation(
+  run: PerfectRun,
+  operation: OperationRecord,
+  changes: Partial<OperationRecord>,
+): true {
   run.operations[run.operations.indexOf(operation)] = { ...operation, ...changes };
   return true;
 }
 
-const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly make: Mistake }> = {
+const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly make: AnomalyInjector }> = {
   'an event is lost': {
     checks: ['watch'],
     make: (run, draw) => {
-      const batch = anyOf(
+      const batch = pickRandom(
         run.watchers[0]!.batches.filter(({ events }) => events.length > 0),
         draw,
       )!;
@@ -74,7 +78,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'an event comes twice': {
     checks: ['watch'],
     make: (run, draw) => {
-      const batch = anyOf(
+      const batch = pickRandom(
         run.watchers[0]!.batches.filter(({ events }) => events.length > 0),
         draw,
       )!;
@@ -86,7 +90,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
     checks: ['watch'],
     make: (run, draw) => {
       const { batches } = run.watchers[0]!;
-      batches.push(anyOf(batches, draw)!);
+      batches.push(pickRandom(batches, draw)!);
       return true;
     },
   },
@@ -149,36 +153,41 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'a write is applied twice': {
     checks: ['session'],
     make: (run, draw) => {
-      const puts = answered(run, ['put']);
-      const victim = anyOf(puts, draw);
+      const puts = successfulOperations(run, ['put']);
+      const victim = pickRandom(puts, draw);
       const other = puts.find(({ id }) => victim !== undefined && id > victim.id + 3);
       if (victim === undefined || other === undefined) return false;
       // Make the watchers report the victim's value again at the other operation's revision.
       run.operations.splice(run.operations.indexOf(other), 1);
-      return respell(run, other, victim);
+      return rewriteWatchEvents(run, other, victim);
     },
   },
   'a write that failed takes effect': {
     checks: ['session', 'read level'],
     make: (run, draw) => {
-      const put = anyOf(answered(run, ['put']), draw);
+      const put = pickRandom(successfulOperations(run, ['put']), draw);
       return (
         put !== undefined &&
-        change(run, put, { outcome: 'fail', errorCode: 'INVALID_ARGUMENT', revision: 0, results: [] })
+        replaceOperation(run, put, {
+          outcome: 'fail',
+          errorCode: 'INVALID_ARGUMENT',
+          revision: 0,
+          results: [],
+        })
       );
     },
   },
   'a write is acknowledged with a wrong revision': {
     checks: ['session', 'revision', 'history', 'watch'],
     make: (run, draw) => {
-      const put = anyOf(answered(run, ['put']), draw);
-      return put !== undefined && change(run, put, { revision: put.revision + 1 });
+      const put = pickRandom(successfulOperations(run, ['put']), draw);
+      return put !== undefined && replaceOperation(run, put, { revision: put.revision + 1 });
     },
   },
   'an acknowledged write is lost': {
     checks: ['watch', 'history', 'revision'],
     make: (run, draw) => {
-      const put = anyOf(answered(run, ['put']), draw);
+      const put = pickRandom(successfulOperations(run, ['put']), draw);
       if (put === undefined) return false;
       for (const { batches } of run.watchers) {
         for (const { events } of batches) {
@@ -201,7 +210,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'a linearizable read is stale': {
     checks: ['revision'],
     make: (run, draw) => {
-      const reads = answered(run, ['get']).filter(
+      const reads = successfulOperations(run, ['get']).filter(
         ({ level, atRevision, invokedMs, revision }) =>
           level === 'linearizable' &&
           atRevision === 0 &&
@@ -209,19 +218,19 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
             (w) => w.outcome === 'ok' && w.settledMs < invokedMs && w.revision === revision,
           ),
       );
-      const read = anyOf(reads, draw);
-      return read !== undefined && change(run, read, { revision: read.revision - 1 });
+      const read = pickRandom(reads, draw);
+      return read !== undefined && replaceOperation(run, read, { revision: read.revision - 1 });
     },
   },
   'a sequential read goes back': {
     checks: ['read level'],
     make: (run, draw) => {
-      const reads = answered(run, ['get']).filter(
+      const reads = successfulOperations(run, ['get']).filter(
         ({ level, atRevision }) => level === 'sequential' && atRevision === 0,
       );
-      const read = anyOf(reads, draw);
+      const read = pickRandom(reads, draw);
       if (read === undefined || read.seenRevision < 2) return false;
-      return change(run, read, {
+      return replaceOperation(run, read, {
         revision: read.seenRevision - 1,
         results: [{ type: 'get', entry: undefined }],
       });
@@ -230,10 +239,12 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'a read gives another value': {
     checks: ['read level', 'history', 'session', 'revision'],
     make: (run) => {
-      for (const read of answered(run, ['get'])) {
+      for (const read of successfulOperations(run, ['get'])) {
         const [result] = read.results;
         if (result?.type !== 'get' || result.entry === undefined) continue;
-        return change(run, read, { results: [{ type: 'get', entry: { ...result.entry, value: 'other' } }] });
+        return replaceOperation(run, read, {
+          results: [{ type: 'get', entry: { ...result.entry, value: 'other' } }],
+        });
       }
       return false;
     },
@@ -241,10 +252,10 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'a scan leaves a key out': {
     checks: ['revision'],
     make: (run) => {
-      for (const scan of answered(run, ['scan'])) {
+      for (const scan of successfulOperations(run, ['scan'])) {
         const [result] = scan.results;
         if (result?.type !== 'scan' || result.entries.length < 2) continue;
-        return change(run, scan, { results: [{ type: 'scan', entries: result.entries.slice(1) }] });
+        return replaceOperation(run, scan, { results: [{ type: 'scan', entries: result.entries.slice(1) }] });
       }
       return false;
     },
@@ -252,10 +263,12 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'a scan is out of order': {
     checks: ['revision'],
     make: (run) => {
-      for (const scan of answered(run, ['scan'])) {
+      for (const scan of successfulOperations(run, ['scan'])) {
         const [result] = scan.results;
         if (result?.type !== 'scan' || result.entries.length < 2) continue;
-        return change(run, scan, { results: [{ type: 'scan', entries: [...result.entries].reverse() }] });
+        return replaceOperation(run, scan, {
+          results: [{ type: 'scan', entries: [...result.entries].reverse() }],
+        });
       }
       return false;
     },
@@ -263,14 +276,16 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'a transaction takes the wrong branch': {
     checks: ['revision'],
     make: (run) => {
-      const txn = answered(run, ['txn']).find(({ compares, succeeded }) => compares.length > 0 && !succeeded);
+      const txn = successfulOperations(run, ['txn']).find(
+        ({ compares, succeeded }) => compares.length > 0 && !succeeded,
+      );
       if (txn === undefined) return false;
       return (
-        change(run, txn, {
+        replaceOperation(run, txn, {
           compares: txn.compares.map(({ key }) => ({ key, modRevision: 999_999 })),
           succeeded: false,
         }) &&
-        change(
+        replaceOperation(
           run,
           run.operations[run.operations.indexOf(run.operations.find(({ id }) => id === txn.id)!)]!,
           { compares: [] },
@@ -281,18 +296,20 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
   'a delete counts wrongly': {
     checks: ['revision', 'history', 'session', 'watch'],
     make: (run, draw) => {
-      const remove = anyOf(answered(run, ['delete']), draw);
+      const remove = pickRandom(successfulOperations(run, ['delete']), draw);
       const [result] = remove?.results ?? [];
       if (remove === undefined || result?.type !== 'delete') return false;
       // Changing 1 to 0 could be valid, because the key might have just expired.
-      return result.deleted === 0 && change(run, remove, { results: [{ type: 'delete', deleted: 1 }] });
+      return (
+        result.deleted === 0 && replaceOperation(run, remove, { results: [{ type: 'delete', deleted: 1 }] })
+      );
     },
   },
   'a key expires early': {
     checks: ['lease', 'revision', 'watch'],
     make: (run) => {
       // Simulate early expiry by increasing the recorded TTL.
-      const put = answered(run, ['put']).find((operation) => {
+      const put = successfulOperations(run, ['put']).find((operation) => {
         const step = operation.steps[0]!;
         if (step.type !== 'put' || step.ttlMs === 0) return false;
         const end = run.events.find(({ key, revision }) => key === step.key && revision > operation.revision);
@@ -315,7 +332,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
           return result.type === 'get' ? { type: 'get', entry: undefined } : { type: 'scan', entries: [] };
         });
       }
-      return change(run, put, { steps: [{ ...step, ttlMs: step.ttlMs + 500_000 }] });
+      return replaceOperation(run, put, { steps: [{ ...step, ttlMs: step.ttlMs + 500_000 }] });
     },
   },
   'version numbers skip one': {
@@ -335,7 +352,7 @@ const MISTAKES: Record<string, { readonly checks: readonly string[]; readonly ma
 };
 
 /** Rewrites the watch events so that `other`'s revision appears to write `victim`'s key and value. */
-function respell(run: PerfectRun, other: OperationRecord, victim: OperationRecord): boolean {
+function rewriteWatchEvents(run: PerfectRun, other: OperationRecord, victim: OperationRecord): boolean {
   const step = victim.steps[0]!;
   if (step.type !== 'put') return false;
   let told = false;
@@ -354,7 +371,7 @@ function respell(run: PerfectRun, other: OperationRecord, victim: OperationRecor
   return told;
 }
 
-for (const [name, { checks, make }] of Object.entries(MISTAKES)) {
+for (const [name, { checks, make }] of Object.entries(ANOMALIES)) {
   test(`refused: ${name}`, () => {
     let made = 0;
     for (let seed = 1; seed <= 600 && made < 12; seed++) {

@@ -10,13 +10,13 @@ import { checkHistory } from '../../../src/history/linearizability.ts';
 import { type HistoryEvent, operationsOf } from '../../../src/history/model/history.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { type Simulated, simulate } from './histories.ts';
+import { type HistoryPlan, simulate } from './histories.ts';
 
 /** Number of operations on a single key. Checking time grows superlinearly with it. */
-const CONTENDED = process.env['KVORUM_FULL'] === '1' ? 3_000 : 1_500;
+const CONTENDED_OPS = process.env['KVORUM_FULL'] === '1' ? 3_000 : 1_500;
 const LIMIT_MS = Number(process.env['KVORUM_CHECK_LIMIT_MS'] ?? 30_000);
 
-function check(name: string, plan: Simulated): void {
+function check(name: string, plan: HistoryPlan): void {
   const right = simulate(plan, seeded(plan.operations + plan.processes));
   // Append stale reads on the last key: overwrite its value, then read the old one.
   const key = `k${plan.keys - 1}`;
@@ -31,11 +31,11 @@ function check(name: string, plan: Simulated): void {
       { ...alone, type: 'invoke', f: 'read' },
       { ...alone, type: 'ok', value: stale ?? 'never written' },
     );
-  test(`${name}: linearizable`, () => timed(name, right, 'linearizable'));
-  test(`${name}: a wrong answer at the end`, () => timed(name, wrong, 'not linearizable'));
+  test(`${name}: linearizable`, () => timedCheck(name, right, 'linearizable'));
+  test(`${name}: a wrong answer at the end`, () => timedCheck(name, wrong, 'not linearizable'));
 }
 
-function timed(name: string, history: readonly HistoryEvent[], expected: string): void {
+function timedCheck(name: string, history: readonly HistoryEvent[], expected: string): void {
   const operations = operationsOf(history);
   const before = process.cpuUsage();
   const result = checkHistory(operations, { maxSteps: 1e9 });
@@ -47,22 +47,26 @@ function timed(name: string, history: readonly HistoryEvent[], expected: string)
   assert.ok(tookMs < LIMIT_MS, `${tookMs} ms`);
 }
 
-const many = { operations: 100_000, processes: 20, keys: 50, writes: 0.4, cas: 0.2, unknown: 100 };
-check('100,000 operations on 50 keys, each value its own', { ...many, values: 0 });
-check('100,000 operations on 50 keys, five values', { ...many, values: 5 });
+const manyKeysPlan = { operations: 100_000, processes: 20, keys: 50, writes: 0.4, cas: 0.2, unknown: 100 };
+check('100,000 operations on 50 keys, each value its own', { ...manyKeysPlan, values: 0 });
+check('100,000 operations on 50 keys, five values', { ...manyKeysPlan, values: 5 });
 
 for (const processes of [10, 30]) {
-  const one = { operations: CONTENDED, processes, keys: 1, writes: 0.4, cas: 0.2, unknown: 8 };
-  check(`${CONTENDED} operations of ${processes} at once, each value its own`, { ...one, values: 0 });
-  check(`${CONTENDED} operations of ${processes} at once, with deletes`, { ...one, values: 0, deletes: 0.1 });
-  check(`${CONTENDED} operations of ${processes} at once, five values`, { ...one, values: 5 });
-  check(`${CONTENDED} operations of ${processes} at once, two values, mostly cas`, {
+  const one = { operations: CONTENDED_OPS, processes, keys: 1, writes: 0.4, cas: 0.2, unknown: 8 };
+  check(`${CONTENDED_OPS} operations of ${processes} at once, each value its own`, { ...one, values: 0 });
+  check(`${CONTENDED_OPS} operations of ${processes} at once, with deletes`, {
+    ...one,
+    values: 0,
+    deletes: 0.1,
+  });
+  check(`${CONTENDED_OPS} operations of ${processes} at once, five values`, { ...one, values: 5 });
+  check(`${CONTENDED_OPS} operations of ${processes} at once, two values, mostly cas`, {
     ...one,
     values: 2,
     writes: 0.1,
     cas: 0.6,
   });
-  check(`${CONTENDED} operations of ${processes} at once, comparisons that tell`, {
+  check(`${CONTENDED_OPS} operations of ${processes} at once, comparisons that tell`, {
     ...one,
     values: 0,
     tellsOfComparisons: true,

@@ -15,7 +15,7 @@ import { bruteForce } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 200);
 
-type Micro = [string, number, JsonValue];
+type MicroOp = [string, number, JsonValue];
 
 interface Plan {
   readonly append: boolean;
@@ -29,10 +29,10 @@ interface Plan {
   readonly revisions: boolean;
 }
 
-interface Doing {
-  readonly micros: Micro[];
+interface PendingTxn {
+  readonly micros: MicroOp[];
   readonly lost: boolean;
-  done?: Micro[];
+  done?: MicroOp[];
   revision?: number;
 }
 
@@ -41,15 +41,15 @@ function simulateTxns(plan: Plan, random: () => number): HistoryEvent[] {
   const whole = (below: number): number => Math.floor(random() * below);
   const events: HistoryEvent[] = [];
   const state = new Map<number, JsonValue>();
-  const open = new Map<number, Doing>();
+  const open = new Map<number, PendingTxn>();
   let revision = 1;
   let fresh = 0;
   let begun = 0;
   let nextProcess = 0;
   const idle: number[] = [];
   for (; nextProcess < plan.processes; nextProcess++) idle.push(nextProcess);
-  const takeEffect = (one: Doing): void => {
-    one.done = one.micros.map(([f, key, value]): Micro => {
+  const takeEffect = (one: PendingTxn): void => {
+    one.done = one.micros.map(([f, key, value]): MicroOp => {
       const held = state.get(key) ?? null;
       if (f === 'r') return [f, key, held];
       state.set(key, f === 'w' ? value : [...(Array.isArray(held) ? held : []), value]);
@@ -58,7 +58,7 @@ function simulateTxns(plan: Plan, random: () => number): HistoryEvent[] {
     if (one.micros.some(([f]) => f !== 'r')) revision++;
     one.revision = revision;
   };
-  const lie = ([f, key, value]: Micro): Micro => {
+  const lie = ([f, key, value]: MicroOp): MicroOp => {
     if (f !== 'r' || random() >= plan.lies) return [f, key, value];
     if (!plan.append) return [f, key, 1 + whole(plan.values || Math.max(1, fresh))];
     return [f, key, Array.isArray(value) && value.length > 0 ? value.slice(0, whole(value.length)) : null];
@@ -66,7 +66,7 @@ function simulateTxns(plan: Plan, random: () => number): HistoryEvent[] {
   while (begun < plan.transactions || open.size > 0) {
     if (begun < plan.transactions && idle.length > 0 && random() < 0.5) {
       const process = idle.splice(whole(idle.length), 1)[0]!;
-      const micros = Array.from({ length: 1 + whole(3) }, (): Micro => {
+      const micros = Array.from({ length: 1 + whole(3) }, (): MicroOp => {
         const key = whole(plan.keys);
         if (random() < 0.5) return ['r', key, null];
         return [plan.append ? 'append' : 'w', key, plan.values === 0 ? ++fresh : 1 + whole(plan.values)];
@@ -101,7 +101,7 @@ function plainModel(operations: readonly Operation[]): Model {
   return txnModel(transactionsOf(operations));
 }
 
-const small = { transactions: 6, processes: 3, keys: 2, unknown: 0.2, revisions: false };
+const smallPlan = { transactions: 6, processes: 3, keys: 2, unknown: 0.2, revisions: false };
 
 for (const append of [true, false])
   for (const values of append ? [0] : [0, 2])
@@ -109,7 +109,7 @@ for (const append of [true, false])
       const seen = { yes: 0, no: 0 };
       fc.assert(
         fc.property(fc.integer(), fc.constantFrom(0, 0.3), (seed, lies) => {
-          const operations = operationsOf(simulateTxns({ ...small, append, values, lies }, seeded(seed)));
+          const operations = operationsOf(simulateTxns({ ...smallPlan, append, values, lies }, seeded(seed)));
           const expected = bruteForce(operations, plainModel(operations));
           if (expected) seen.yes++;
           else seen.no++;
@@ -124,7 +124,7 @@ for (const append of [true, false])
 test('what a correct store answers is accepted, with and without revisions, also where it is long', () => {
   for (const append of [true, false])
     for (const revisions of [true, false]) {
-      const plan = { ...small, append, revisions, values: 0, lies: 0, keys: 5, unknown: 0.02 };
+      const plan = { ...smallPlan, append, revisions, values: 0, lies: 0, keys: 5, unknown: 0.02 };
       const events = simulateTxns({ ...plan, transactions: 1_500, processes: 5 }, seeded(5));
       assert.is(checkHistory(events).verdict, 'linearizable', `append ${append}, revisions ${revisions}`);
     }
@@ -132,7 +132,7 @@ test('what a correct store answers is accepted, with and without revisions, also
 
 let lastProcess = 0;
 /** Returns a history of sequential transactions, each from its own process. */
-function sequence(...values: readonly (readonly Micro[])[]): HistoryEvent[] {
+function sequence(...values: readonly (readonly MicroOp[])[]): HistoryEvent[] {
   return values.flatMap((value): HistoryEvent[] => {
     const process = ++lastProcess;
     return [
@@ -143,22 +143,22 @@ function sequence(...values: readonly (readonly Micro[])[]): HistoryEvent[] {
 }
 
 /** Returns a history in which all transactions start before any completes. */
-function together(...values: readonly (readonly Micro[])[]): HistoryEvent[] {
+function concurrent(...values: readonly (readonly MicroOp[])[]): HistoryEvent[] {
   const events = sequence(...values);
   return [...events.filter(({ type }) => type === 'invoke'), ...events.filter(({ type }) => type === 'ok')];
 }
 
-function namesOf(events: readonly HistoryEvent[]): string[] {
+function anomalyNames(events: readonly HistoryEvent[]): string[] {
   const result = checkHistory(events);
   assert.is(result.verdict, 'not linearizable');
   return (result.anomalies ?? []).map(({ name }) => name);
 }
 
 test('anomalies of lists have their names', () => {
-  assert.equal(namesOf(sequence([['append', 1, 1]], [['r', 1, null]])), ['G-single-realtime']);
+  assert.equal(anomalyNames(sequence([['append', 1, 1]], [['r', 1, null]])), ['G-single-realtime']);
   assert.equal(
-    namesOf(
-      together(
+    anomalyNames(
+      concurrent(
         [
           ['r', 1, null],
           ['append', 2, 1],
@@ -172,8 +172,8 @@ test('anomalies of lists have their names', () => {
     ['G2'],
   );
   assert.equal(
-    namesOf(
-      together(
+    anomalyNames(
+      concurrent(
         [
           ['append', 1, 1],
           ['r', 2, [1]],
@@ -187,8 +187,8 @@ test('anomalies of lists have their names', () => {
     ['G1c'],
   );
   assert.equal(
-    namesOf(
-      together(
+    anomalyNames(
+      concurrent(
         [
           ['append', 1, 1],
           ['append', 2, 1],
@@ -206,15 +206,15 @@ test('anomalies of lists have their names', () => {
     ['G0'],
   );
   assert.equal(
-    namesOf(together([['append', 1, 1]], [['append', 1, 2]], [['r', 1, [1, 2]]], [['r', 1, [2]]])),
+    anomalyNames(concurrent([['append', 1, 1]], [['append', 1, 2]], [['r', 1, [1, 2]]], [['r', 1, [2]]])),
     ['incompatible-order'],
   );
-  assert.equal(namesOf(together([['append', 1, 1]], [['r', 1, [1, 1]]])), ['duplicate-element']);
-  assert.equal(namesOf(together([['r', 1, [7]]])), ['unwritten-value']);
-  assert.equal(namesOf(together([['r', 1, 7]])), ['unwritten-value']);
+  assert.equal(anomalyNames(concurrent([['append', 1, 1]], [['r', 1, [1, 1]]])), ['duplicate-element']);
+  assert.equal(anomalyNames(concurrent([['r', 1, [7]]])), ['unwritten-value']);
+  assert.equal(anomalyNames(concurrent([['r', 1, 7]])), ['unwritten-value']);
   assert.equal(
-    namesOf(
-      together(
+    anomalyNames(
+      concurrent(
         [
           ['append', 1, 1],
           ['append', 1, 2],
@@ -225,8 +225,8 @@ test('anomalies of lists have their names', () => {
     ['G1b'],
   );
   assert.equal(
-    namesOf(
-      together([
+    anomalyNames(
+      concurrent([
         ['append', 1, 1],
         ['r', 1, null],
       ]),
@@ -234,8 +234,8 @@ test('anomalies of lists have their names', () => {
     ['internal'],
   );
   assert.equal(
-    namesOf(
-      together([
+    anomalyNames(
+      concurrent([
         ['r', 1, [1]],
         ['append', 1, 1],
       ]),
@@ -246,15 +246,15 @@ test('anomalies of lists have their names', () => {
     { process: 'a', type: 'invoke', f: 'txn', value: [['append', 1, 1]] },
     { process: 'a', type: 'fail', f: 'txn' },
   ];
-  assert.equal(namesOf([...failed, ...sequence([['r', 1, [1]]])]), ['G1a']);
+  assert.equal(anomalyNames([...failed, ...sequence([['r', 1, [1]]])]), ['G1a']);
 });
 
 test('anomalies of registers have their names', () => {
-  assert.equal(namesOf(sequence([['w', 1, 1]], [['r', 1, null]])), ['G-single-realtime']);
+  assert.equal(anomalyNames(sequence([['w', 1, 1]], [['r', 1, null]])), ['G-single-realtime']);
   // A lost update: two transactions read the same value and both overwrite it.
   assert.equal(
-    namesOf(
-      together(
+    anomalyNames(
+      concurrent(
         [['w', 1, 1]],
         [
           ['r', 1, 1],
@@ -269,8 +269,8 @@ test('anomalies of registers have their names', () => {
     ['G2'],
   );
   assert.equal(
-    namesOf(
-      together(
+    anomalyNames(
+      concurrent(
         [
           ['w', 1, 1],
           ['w', 1, 2],
@@ -281,8 +281,8 @@ test('anomalies of registers have their names', () => {
     ['G1b'],
   );
   assert.equal(
-    namesOf(
-      together(
+    anomalyNames(
+      concurrent(
         [
           ['w', 1, 1],
           ['r', 1, 2],
@@ -292,7 +292,7 @@ test('anomalies of registers have their names', () => {
     ),
     ['internal'],
   );
-  assert.equal(namesOf(together([['w', 2, 1]], [['r', 1, 9]])), ['unwritten-value']);
+  assert.equal(anomalyNames(concurrent([['w', 2, 1]], [['r', 1, 9]])), ['unwritten-value']);
   // A read sees half of a transaction. Values are not unique, so only a search detects it.
   const torn = sequence(
     [
@@ -316,12 +316,15 @@ test('anomalies of registers have their names', () => {
 test('revisions order what values do not', () => {
   const [write, written, ...rest] = sequence([['w', 1, 1]], [['w', 1, 1]]);
   const again = { ...rest[1]!, revision: 4 };
-  assert.equal(namesOf([write!, { ...written!, revision: 5 }, rest[0]!, again]), ['order-revision']);
-  assert.equal(namesOf([write!, { ...written!, revision: 4 }, rest[0]!, again])[0], 'duplicate-revision');
+  assert.equal(anomalyNames([write!, { ...written!, revision: 5 }, rest[0]!, again]), ['order-revision']);
+  assert.equal(
+    anomalyNames([write!, { ...written!, revision: 4 }, rest[0]!, again])[0],
+    'duplicate-revision',
+  );
 });
 
 test('a search that would take too long is undecided', () => {
-  const plan = { ...small, append: false, values: 2, lies: 0, keys: 3, unknown: 0 };
+  const plan = { ...smallPlan, append: false, values: 2, lies: 0, keys: 3, unknown: 0 };
   const events = simulateTxns({ ...plan, transactions: 300, processes: 8 }, seeded(3));
   const result = checkHistory(events, { maxSteps: 10 });
   assert.is(result.verdict, 'undecided');

@@ -12,7 +12,7 @@ import type { Transport } from '../../../transports/transport.ts';
 import { test } from '../../suite.ts';
 
 /** Returns a transport that records the frames sent. */
-function keeping(sent: Uint8Array[]): Transport {
+function recordingTransport(sent: Uint8Array[]): Transport {
   return {
     start: async () => 'nowhere',
     setPeer: () => undefined,
@@ -34,18 +34,18 @@ function keeping(sent: Uint8Array[]): Transport {
   };
 }
 
-function never(): Promise<Uint8Array> {
+function neverResponds(): Promise<Uint8Array> {
   return new Promise(() => undefined);
 }
 
 test('an answer to the life before does not answer a request of this life', async () => {
   const nowMs = (): number => 0;
   const asked: Uint8Array[] = [];
-  const before = new PeerRpc(keeping(asked), nowMs, new SeededRandom('first life'), never);
+  const before = new PeerRpc(recordingTransport(asked), nowMs, new SeededRandom('first life'), neverResponds);
   void before.call(2, PEER_STATUS, Uint8Array.of(1), 1_000).catch(() => undefined);
   // The peer is slow and responds only after the requesting node has restarted.
   const answers: Uint8Array[] = [];
-  const other = new PeerRpc(keeping(answers), nowMs, new SeededRandom('other node'), async () =>
+  const other = new PeerRpc(recordingTransport(answers), nowMs, new SeededRandom('other node'), async () =>
     Uint8Array.of(111),
   );
   other.onRequest(1, asked[0]!);
@@ -53,7 +53,7 @@ test('an answer to the life before does not answer a request of this life', asyn
   assert.is(answers[0]![0], FRAME_RESPONSE);
 
   const again: Uint8Array[] = [];
-  const now = new PeerRpc(keeping(again), nowMs, new SeededRandom('second life'), never);
+  const now = new PeerRpc(recordingTransport(again), nowMs, new SeededRandom('second life'), neverResponds);
   const answer = now.call(2, PEER_STATUS, Uint8Array.of(2), 1_000);
   now.onResponse(2, answers[0]!);
   const first = await Promise.race([answer, Promise.resolve('nothing')]);

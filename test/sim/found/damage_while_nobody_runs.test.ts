@@ -10,7 +10,7 @@ import { Hazards } from '../../../src/sim/faults/hazards.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
-function rot(id: number, node: number): FaultStep {
+function bitRotStep(id: number, node: number): FaultStep {
   return {
     kind: 'bitRot',
     id,
@@ -35,9 +35,9 @@ test('while all nodes are down no more of them are damaged than while they run',
       version: 1,
       steps: [
         { kind: 'crashAll', id: 0, atMs: 0, durationMs: 500, loss: 'none' },
-        rot(1, 3),
-        rot(2, 2),
-        rot(3, 1),
+        bitRotStep(1, 3),
+        bitRotStep(2, 2),
+        bitRotStep(3, 1),
       ],
     });
     await world.sleep(400);

@@ -9,12 +9,12 @@ import { KvError } from '../../../src/errors.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
-function oneSession(seed: number): World {
+function singleSessionWorld(seed: number): World {
   return new World({ seed, nodes: 1, config: { limits: { maxSessions: 1, sessionIdleMs: 1_000 } } });
 }
 
 test('a client whose session was forgotten goes on under a new one', async () => {
-  const world = oneSession(1);
+  const world = singleSessionWorld(1);
   await world.run(async () => {
     await world.start();
     const a = world.client('a').store;
@@ -32,7 +32,7 @@ test('a client whose session was forgotten goes on under a new one', async () =>
 });
 
 test('a write that may have been applied before its session was forgotten says so, and is not sent again', async () => {
-  const world = oneSession(2);
+  const world = singleSessionWorld(2);
   await world.run(async () => {
     await world.start();
     const a = world.client('a').store;

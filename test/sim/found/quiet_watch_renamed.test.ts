@@ -17,10 +17,10 @@ for (const [changes, pauseMs] of [
   [80, 150],
 ] as const) {
   test(`a quiet watch goes on though the password of its user is changed every ${pauseMs} ms`, () =>
-    watchOn(changes, pauseMs));
+    watchAcrossPasswordChanges(changes, pauseMs));
 }
 
-async function watchOn(changes: number, pauseMs: number): Promise<void> {
+async function watchAcrossPasswordChanges(changes: number, pauseMs: number): Promise<void> {
   const world = new World({ seed: 31, nodes: 3 });
   try {
     await world.run(async () => {

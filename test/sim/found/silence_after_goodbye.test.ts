@@ -13,7 +13,7 @@ import { test } from '../../suite.ts';
  * Starts a write on an isolated leader, which sends a goodbye and then stops responding. Returns the write's
  * error, if any.
  */
-async function writeToALeaderThatLeaves(world: World, afterwards: () => Promise<void>): Promise<unknown> {
+async function writeToStoppingLeader(world: World, afterwards: () => Promise<void>): Promise<unknown> {
   await world.start();
   const leader = world.leader()!.id;
   const { store } = world.client('writer');
@@ -36,7 +36,7 @@ async function writeToALeaderThatLeaves(world: World, afterwards: () => Promise<
 test('a call that a node owed when it said goodbye ends in its time though the node falls silent', async () => {
   const world = new World({ seed: 3, nodes: 3 });
   await world.run(async () => {
-    const failure = await writeToALeaderThatLeaves(world, () => world.sleep(3_000));
+    const failure = await writeToStoppingLeader(world, () => world.sleep(3_000));
     assert.instance(failure, KvError);
     assert.is(failure instanceof KvError && failure.maybeApplied, true);
   });
@@ -46,7 +46,7 @@ test('a call that a node owed when it said goodbye ends in its time though the n
 test('a client that is closed ends its calls on connections whose nodes have said goodbye', async () => {
   const world = new World({ seed: 3, nodes: 3 });
   await world.run(async () => {
-    const failure = await writeToALeaderThatLeaves(world, async () => {
+    const failure = await writeToStoppingLeader(world, async () => {
       await world.clients.find(({ name }) => name === 'writer')?.close();
       await world.sleep(1);
     });

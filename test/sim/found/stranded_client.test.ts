@@ -11,7 +11,7 @@ import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
 /** Adds a new member, then removes node `id` and powers it off. */
-async function replace(world: World, id: number): Promise<void> {
+async function replaceMember(world: World, id: number): Promise<void> {
   const joined = await world.addMember();
   const votes = (): readonly number[] =>
     world.leader()?.node?.parts.replication.raft.status().configuration.voters ?? [];
@@ -29,12 +29,12 @@ async function replace(world: World, id: number): Promise<void> {
 /** Replaces all initial members within the client's ten-second member refresh interval. */
 async function replaceAll(world: World): Promise<void> {
   const beganMs = world.nowMs;
-  for (const id of [1, 2, 3]) await replace(world, id);
+  for (const id of [1, 2, 3]) await replaceMember(world, id);
   assert.ok(world.nowMs - beganMs < 8_000, `it took ${world.nowMs - beganMs} ms`);
 }
 
 /** Runs `body` with a client that can reach only node 1. */
-async function reachingOne(body: (world: World, store: Store) => Promise<void>): Promise<void> {
+async function withOneReachableNode(body: (world: World, store: Store) => Promise<void>): Promise<void> {
   const world = new World({ seed: 261, nodes: 3 });
   await world.run(async () => {
     await world.start();
@@ -64,23 +64,23 @@ test('an idle client is told of those who take the places of all whom it knows',
 });
 
 test('so is a client that can reach only one of them', () =>
-  reachingOne(async (world, store) => {
+  withOneReachableNode(async (world, store) => {
     // Replace node 1 last, so that it can report the new members to the client.
-    for (const id of [2, 3]) await replace(world, id);
+    for (const id of [2, 3]) await replaceMember(world, id);
     await world.sleep(2_000);
-    await replace(world, 1);
+    await replaceMember(world, 1);
     assert.is(await store.get('key'), undefined);
   }));
 
 test('a watcher that can reach only one of them is told of what is written afterwards', () =>
-  reachingOne(async (world, store) => {
+  withOneReachableNode(async (world, store) => {
     const seen: number[] = [];
     void (async () => {
       for await (const { revision } of store.watch()) seen.push(revision);
     })();
-    for (const id of [2, 3]) await replace(world, id);
+    for (const id of [2, 3]) await replaceMember(world, id);
     await world.sleep(2_000);
-    await replace(world, 1);
+    await replaceMember(world, 1);
     await world.client('writer').store.put('key', 'value');
     await world.until(() => seen.length > 0, 'the watcher is told');
   }));

@@ -11,7 +11,7 @@ const OPTIONS = { durability: 'os' as const, segmentSizeBytes: 8192, preallocate
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 
 /** Returns a factory for the fixture's entries that reuses one buffer for all of them. */
-function reusing(): (index: number, term: number, sizeBytes?: number) => Entry {
+function sharedBufferEntries(): (index: number, term: number, sizeBytes?: number) => Entry {
   const scratch = new Uint8Array(8192);
   return (index, term, sizeBytes = 20) => {
     scratch.fill(0xee);
@@ -23,7 +23,7 @@ function reusing(): (index: number, term: number, sizeBytes?: number) => Entry {
 test('entries of both ways stand in one log, through segments, cuts and a restart', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, OPTIONS);
-  const made = reusing();
+  const made = sharedBufferEntries();
   await log.append(HARD_STATE, [], true);
   let refused = 0;
   for (let i = 1; i <= 400; i++) {
@@ -78,7 +78,7 @@ test('relaxed: a copy is taken, and is in the log after the close', async () => 
   const disk = new MemoryDisk();
   const options = { ...OPTIONS, durability: 'relaxed' as const };
   const log = await openLog(disk, options);
-  const made = reusing();
+  const made = sharedBufferEntries();
   await log.append(HARD_STATE, [], true);
   let taken = 0;
   for (let i = 1; i <= 100; i++) {

@@ -17,25 +17,25 @@ import { entries, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.
  * Tracks acknowledged and submitted writes. The recovered log must contain all acknowledged writes, and only
  * submitted ones.
  */
-class Witness {
+class DurabilityOracle {
   hardState: HardState = { term: 0, vote: 0, commit: 0 };
-  asked: HardState = this.hardState;
+  submittedHardState: HardState = this.hardState;
   /** Acknowledged entries by index, and all submitted entries by `index:term`. */
   acknowledged = new Map<number, Entry>();
-  handedOver = new Map<string, Entry>();
+  submitted = new Map<string, Entry>();
   /** The log's first index is at most `start + 1`. An unacknowledged reset may or may not survive a crash. */
   start = 0;
-  resetAsked: number | undefined;
-  resetDone = 0;
+  pendingReset: number | undefined;
+  completedReset = 0;
   /** An unacknowledged append may have replaced the entries from this index on. */
   uncertainFrom = Number.POSITIVE_INFINITY;
 
   async append(log: SegmentedLog, hardState: HardState | undefined, added: Entry[]): Promise<void> {
-    if (hardState !== undefined) this.asked = hardState;
-    for (const each of added) this.handedOver.set(`${each.index}:${each.term}`, each);
+    if (hardState !== undefined) this.submittedHardState = hardState;
+    for (const each of added) this.submitted.set(`${each.index}:${each.term}`, each);
     const first = added[0]?.index ?? Number.POSITIVE_INFINITY;
     this.uncertainFrom = Math.min(this.uncertainFrom, first);
-    const hard = this.asked;
+    const hard = this.submittedHardState;
     await log.append(hardState, added, true);
     this.hardState = hard;
     for (const index of [...this.acknowledged.keys()]) if (index >= first) this.acknowledged.delete(index);
@@ -47,24 +47,24 @@ class Witness {
     const { term, vote } = log.hardState;
     const ok =
       (term === this.hardState.term && vote === this.hardState.vote) ||
-      (term === this.asked.term && vote === this.asked.vote);
+      (term === this.submittedHardState.term && vote === this.submittedHardState.vote);
     assert.ok(ok, `${context}: term ${term} vote ${vote}, acknowledged ${JSON.stringify(this.hardState)}`);
     const first = log.firstIndex();
     const last = log.lastIndex();
-    if (this.resetAsked !== undefined && first === this.resetAsked + 1) {
+    if (this.pendingReset !== undefined && first === this.pendingReset + 1) {
       // The reset became durable although it was not acknowledged.
-      this.start = this.resetAsked;
-      this.resetDone = this.resetAsked;
-      this.resetAsked = undefined;
+      this.start = this.pendingReset;
+      this.completedReset = this.pendingReset;
+      this.pendingReset = undefined;
       this.acknowledged.clear();
     }
     assert.ok(
-      first - 1 <= this.start || first - 1 === this.resetDone,
+      first - 1 <= this.start || first - 1 === this.completedReset,
       `${context}: starts at ${first}, cut at ${this.start}`,
     );
     const all = last >= first ? log.entries(first, last + 1, 1e9) : [];
     for (const each of all) {
-      const known = this.handedOver.get(`${each.index}:${each.term}`);
+      const known = this.submitted.get(`${each.index}:${each.term}`);
       assert.ok(known !== undefined, `${context}: entry ${each.index}:${each.term} was never written`);
       assert.is(Buffer.compare(known.data, each.data), 0, `${context}: entry ${each.index} has other bytes`);
     }
@@ -80,7 +80,7 @@ class Witness {
  * Runs appends, suffix and prefix truncations, segment rolls, an idle mark and a reset. Stops early if the
  * disk crashes.
  */
-async function workload(disk: MemoryDisk, witness: Witness, seed: number): Promise<void> {
+async function workload(disk: MemoryDisk, witness: DurabilityOracle, seed: number): Promise<void> {
   const ports = new VirtualPorts(seed);
   const log = await openLog(disk, { ports, segmentSizeBytes: 1024, preallocateBytes: 512 });
   let term = Math.max(1, log.hardState.term + 1);
@@ -100,18 +100,18 @@ async function workload(disk: MemoryDisk, witness: Witness, seed: number): Promi
     }
     if (round === 3) await ports.advance(3000);
   }
-  witness.resetAsked = next + 10;
+  witness.pendingReset = next + 10;
   await log.reset(next + 10, term);
-  witness.resetDone = next + 10;
+  witness.completedReset = next + 10;
   witness.start = next + 10;
   witness.acknowledged.clear();
-  witness.resetAsked = undefined;
+  witness.pendingReset = undefined;
   next += 11;
   await witness.append(log, undefined, entries(next, next + 9, term, 100));
   await log.close();
 }
 
-async function runUntilCrash(disk: MemoryDisk, witness: Witness, seed: number): Promise<void> {
+async function runUntilCrash(disk: MemoryDisk, witness: DurabilityOracle, seed: number): Promise<void> {
   try {
     await workload(disk, witness, seed);
   } catch (error) {
@@ -124,18 +124,18 @@ async function runUntilCrash(disk: MemoryDisk, witness: Witness, seed: number): 
 
 async function countOperations(): Promise<number> {
   const disk = new MemoryDisk();
-  await workload(disk, new Witness(), 1);
+  await workload(disk, new DurabilityOracle(), 1);
   return disk.operations;
 }
 
-async function crashEverywhere(rule: LossRule): Promise<void> {
+async function crashAtEveryOperation(rule: LossRule): Promise<void> {
   const total = await countOperations();
   assert.ok(total > 100);
   for (let at = 1; at <= total; at++) {
     const context = `${rule}, crash at operation ${at} of ${total}`;
     const random = seeded(at);
     const disk = new MemoryDisk();
-    const witness = new Witness();
+    const witness = new DurabilityOracle();
     disk.crashAt(at);
     await runUntilCrash(disk, witness, 1);
     disk.crash(rule, random);
@@ -154,9 +154,9 @@ async function crashEverywhere(rule: LossRule): Promise<void> {
     const third = await openLog(disk);
     assert.is(third.lastIndex(), last + 30, context);
     assert.is(third.hardState.term, term, context);
-    witness.asked = third.hardState;
+    witness.submittedHardState = third.hardState;
     for (const each of entries(last + 1, last + 30, term, 50))
-      witness.handedOver.set(`${each.index}:${term}`, each);
+      witness.submitted.set(`${each.index}:${term}`, each);
     witness.check(third, context);
     await third.close();
   }
@@ -164,12 +164,12 @@ async function crashEverywhere(rule: LossRule): Promise<void> {
 
 for (const rule of LOSS_RULES) {
   test(`a crash at any operation that loses by the rule '${rule}' loses nothing acknowledged`, () =>
-    crashEverywhere(rule));
+    crashAtEveryOperation(rule));
 }
 
 test('large appends are written past the preallocated zeros, and a crash at any operation loses nothing acknowledged', async () => {
   const options = { segmentSizeBytes: 40_000, preallocateBytes: 512 };
-  const run = async (disk: MemoryDisk, witness: Witness): Promise<void> => {
+  const run = async (disk: MemoryDisk, witness: DurabilityOracle): Promise<void> => {
     const log = await openLog(disk, options);
     for (let i = 0; i < 24; i++) {
       const hardState = { term: i + 1, vote: 1, commit: 0 };
@@ -178,13 +178,13 @@ test('large appends are written past the preallocated zeros, and a crash at any 
     await log.close();
   };
   const clean = new MemoryDisk();
-  await run(clean, new Witness());
+  await run(clean, new DurabilityOracle());
   // Zero-filling ahead of every append would cost a write and a sync per KB, or 8 operations per append.
   assert.ok(clean.operations < 24 * 5, `${clean.operations} operations`);
   for (let at = 1; at <= clean.operations; at++) {
     for (const rule of LOSS_RULES) {
       const disk = new MemoryDisk();
-      const witness = new Witness();
+      const witness = new DurabilityOracle();
       disk.crashAt(at);
       await run(disk, witness).catch((error: unknown) => assert.instance(error, KvError));
       await settle();
@@ -202,7 +202,7 @@ test('crashes of crashes: recovery itself may be cut off anywhere', async () => 
   const random = seeded(7);
   for (let run = 0; run < 250; run++) {
     const disk = new MemoryDisk();
-    const witness = new Witness();
+    const witness = new DurabilityOracle();
     disk.crashAt(1 + Math.floor(random() * total));
     await runUntilCrash(disk, witness, 1);
     const rules: string[] = [];
@@ -243,15 +243,15 @@ test('os: after a power cut the log is a valid one, whatever was lost', async ()
  * A disk that ignores directory syncs, so a crash loses created or renamed files. It shows that these tests
  * detect a missing directory fsync.
  */
-class ForgetfulDisk extends MemoryDisk {
+class NoDirectorySyncDisk extends MemoryDisk {
   override async syncDirectory(): Promise<void> {
     this.operations++;
   }
 }
 
 test('a missing directory sync would be caught', async () => {
-  const disk = new ForgetfulDisk();
-  const witness = new Witness();
+  const disk = new NoDirectorySyncDisk();
+  const witness = new DurabilityOracle();
   const log = await openLog(disk);
   await witness.append(log, { term: 1, vote: 1, commit: 0 }, entries(1, 5, 1));
   disk.crash('all', () => 0);

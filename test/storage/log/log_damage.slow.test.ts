@@ -17,19 +17,19 @@ import { contents, entries, entry, LOG_PATH, openLog, VirtualPorts } from './log
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 const OPTIONS = { segmentSizeBytes: 1024, preallocateBytes: 512 };
 
-interface Image {
+interface SegmentImage {
   readonly name: string;
   readonly bytes: Uint8Array;
 }
 
-async function imageOf(disk: MemoryDisk): Promise<Image[]> {
+async function imageOf(disk: MemoryDisk): Promise<SegmentImage[]> {
   const names = await disk.list(LOG_PATH);
   return Promise.all(
     names.map(async (name) => ({ name, bytes: (await disk.readFile(`${LOG_PATH}/${name}`)).slice() })),
   );
 }
 
-async function diskOf(images: readonly Image[]): Promise<MemoryDisk> {
+async function diskOf(images: readonly SegmentImage[]): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
   await disk.makeDirectory(LOG_PATH);
   await disk.syncDirectory('/');
@@ -50,7 +50,7 @@ async function tryOpen(disk: MemoryDisk): Promise<SegmentedLog | KvError> {
 }
 
 /** Returns the files of a multi-segment log in which every append is acknowledged. */
-async function severalSegments(finish: 'crash' | 'idle' | 'close'): Promise<Image[]> {
+async function multiSegmentLog(finish: 'crash' | 'idle' | 'close'): Promise<SegmentImage[]> {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ...OPTIONS, ports });
@@ -64,7 +64,12 @@ async function severalSegments(finish: 'crash' | 'idle' | 'close'): Promise<Imag
   return imageOf(disk);
 }
 
-function withFlip(images: readonly Image[], file: number, offset: number, mask: number): Image[] {
+function withFlip(
+  images: readonly SegmentImage[],
+  file: number,
+  offset: number,
+  mask: number,
+): SegmentImage[] {
   return images.map(({ name, bytes }, i) => {
     const copy = bytes.slice();
     if (i === file) copy[offset]! ^= mask;
@@ -74,10 +79,8 @@ function withFlip(images: readonly Image[], file: number, offset: number, mask: 
 
 const LAST_RECORD_BYTES = recordBytes(30);
 
-async function flipEverywhere(
-  finish: 'crash' | 'idle' | 'close',
-): Promise<{ lost: number; refused: number }> {
-  const images = await severalSegments(finish);
+async function flipEveryByte(finish: 'crash' | 'idle' | 'close'): Promise<{ lost: number; refused: number }> {
+  const images = await multiSegmentLog(finish);
   const whole = contents((await tryOpen(await diskOf(images))) as SegmentedLog);
   assert.is(whole.entries.length, 30);
   assert.ok(images.length >= 3);
@@ -113,7 +116,7 @@ async function flipEverywhere(
 }
 
 test('a flip of any byte after a crash: refused with its place, harmless, or in the last unsealed append', async () => {
-  const { lost, refused } = await flipEverywhere('crash');
+  const { lost, refused } = await flipEveryByte('crash');
   assert.ok(refused > 1500, `only ${refused} refused`);
   // One ambiguity remains: corruption in an acknowledged but unsealed append looks like a torn write.
   assert.ok(lost > 0 && lost <= LAST_RECORD_BYTES + HEADER_BYTES, `${lost} lost`);
@@ -121,13 +124,13 @@ test('a flip of any byte after a crash: refused with its place, harmless, or in 
 
 test('after an idle second, and after an orderly close, no flip of any byte loses anything silently', async () => {
   for (const finish of ['idle', 'close'] as const) {
-    const { lost } = await flipEverywhere(finish);
+    const { lost } = await flipEveryByte(finish);
     assert.is(lost, 0, finish);
   }
 });
 
 /** Builds a log with 10 acknowledged appends, followed by a tail for the test to tear. */
-async function withTail(): Promise<{ image: Image; start: number; tail: Entry[] }> {
+async function logWithTail(): Promise<{ image: SegmentImage; start: number; tail: Entry[] }> {
   const disk = new MemoryDisk();
   const options = { segmentSizeBytes: 1 << 16, preallocateBytes: 4096 };
   const log = await openLog(disk, options);
@@ -140,7 +143,7 @@ async function withTail(): Promise<{ image: Image; start: number; tail: Entry[] 
 }
 
 test('the tail cut or zeroed at every offset: every record wholly before it is there, and the log goes on', async () => {
-  const { image, start, tail } = await withTail();
+  const { image, start, tail } = await logWithTail();
   // End offsets of the hard state of term 2 and of the three entries.
   const ends = [start + recordBytes(8)];
   for (const { data } of tail) ends.push(ends.at(-1)! + recordBytes(data.length));
@@ -178,7 +181,7 @@ test('the tail cut or zeroed at every offset: every record wholly before it is t
 
 test('acknowledged data cut off a sealed or closed log, or one with later segments, is refused where that can be proved', async () => {
   for (const finish of ['crash', 'idle', 'close'] as const) {
-    const images = await severalSegments(finish);
+    const images = await multiSegmentLog(finish);
     for (let offset = HEADER_BYTES; offset < images[0]!.bytes.length - 200; offset += 8) {
       const bytes = images[0]!.bytes.slice().fill(0, offset);
       const opened = await tryOpen(await diskOf([{ name: images[0]!.name, bytes }, ...images.slice(1)]));
@@ -189,7 +192,7 @@ test('acknowledged data cut off a sealed or closed log, or one with later segmen
 });
 
 test('a segment missing at the front or in the middle is refused', async () => {
-  const images = await severalSegments('crash');
+  const images = await multiSegmentLog('crash');
   for (const missing of [0, 1]) {
     const opened = await tryOpen(await diskOf(images.filter((_, i) => i !== missing)));
     assert.ok(opened instanceof KvError && opened.code === 'CORRUPT', `without segment ${missing}`);
@@ -224,7 +227,7 @@ test('a reset log whose header is damaged is not taken for a new one', async () 
 
 test('a log in a newer format is refused as such', async () => {
   const { crc32 } = await import('../../../src/storage/crc32.ts');
-  const images = await severalSegments('close');
+  const images = await multiSegmentLog('close');
   const { name, bytes } = images[0]!;
   const view = new DataView(bytes.buffer);
   view.setUint32(8, 99, true);
@@ -235,7 +238,7 @@ test('a log in a newer format is refused as such', async () => {
 });
 
 test('bytes of another segment are never valid, wherever they turn up', async () => {
-  const images = await severalSegments('crash');
+  const images = await multiSegmentLog('crash');
   const [first, second] = [images[0]!, images[1]!];
   // Simulate a misdirected write: records of the second segment overwrite those of the first.
   const bytes = first.bytes.slice();
@@ -266,7 +269,7 @@ test('bit rot under an open log ends at the reader as CORRUPT with its place', a
 });
 
 test('verifyLog reports every damaged place and changes nothing', async () => {
-  const images = await severalSegments('close');
+  const images = await multiSegmentLog('close');
   assert.equal(await verifyLog(await diskOf(images), LOG_PATH), []);
   const twice = withFlip(withFlip(images, 0, HEADER_BYTES + 60, 1), 0, HEADER_BYTES + 400, 1);
   const disk = await diskOf(withFlip(twice, 1, 3, 1));
@@ -286,12 +289,12 @@ test('verifyLog reports every damaged place and changes nothing', async () => {
 });
 
 test('verifyLog sees blank headers, missing records and segments, and a torn tail for what it is', async () => {
-  const images = await severalSegments('close');
-  const problems = async (changed: Image[]): Promise<string[]> =>
+  const images = await multiSegmentLog('close');
+  const problems = async (changed: SegmentImage[]): Promise<string[]> =>
     (await verifyLog(await diskOf(changed), LOG_PATH)).map(
       ({ problem, severity }) => `${severity}: ${problem}`,
     );
-  const change = (file: number, from: number, to: number, value: number): Image[] =>
+  const change = (file: number, from: number, to: number, value: number): SegmentImage[] =>
     images.map(({ name, bytes }, i) => ({
       name,
       bytes: i === file ? bytes.slice().fill(value, from, to) : bytes,
@@ -299,7 +302,7 @@ test('verifyLog sees blank headers, missing records and segments, and a torn tai
   assert.match((await problems(change(1, 0, HEADER_BYTES, 0))).join(), /blank segment header/);
   assert.match((await problems(change(0, HEADER_BYTES, HEADER_BYTES + 48, 0))).join(), /records missing/);
   assert.match((await problems(images.slice(1))).join(), /damage: .*missing/);
-  const crashed = await severalSegments('crash');
+  const crashed = await multiSegmentLog('crash');
   const used = crashed.findLastIndex(({ bytes }) => bytes[0] !== 0);
   const end = crashed[used]!.bytes.findLastIndex((byte) => byte !== 0);
   const torn = crashed.map(({ name, bytes }, i) => ({
@@ -314,7 +317,7 @@ test('verifyLog sees blank headers, missing records and segments, and a torn tai
 });
 
 test('garbage behind the end of the log is cleared before anything is appended over it', async () => {
-  const images = await severalSegments('close');
+  const images = await multiSegmentLog('close');
   const used = images.findLastIndex(({ bytes }) => bytes[0] !== 0);
   const garbage = images.map(({ name, bytes }, i) => {
     const copy = bytes.slice();

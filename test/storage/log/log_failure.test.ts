@@ -14,13 +14,13 @@ import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } fro
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 
-function listen(log: SegmentedLog): KvError[] {
+function collectFailures(log: SegmentedLog): KvError[] {
   const failures: KvError[] = [];
   log.onFailure = (error) => failures.push(error);
   return failures;
 }
 
-async function isPoisoned(log: SegmentedLog): Promise<void> {
+async function assertPoisoned(log: SegmentedLog): Promise<void> {
   const next = log.lastIndex() + 1;
   const refused = await failureOf(() => log.append(undefined, [entry(next, 9)], true));
   assert.is(refused.code, 'STORAGE_FAILED');
@@ -35,7 +35,7 @@ async function isPoisoned(log: SegmentedLog): Promise<void> {
 test('a failed fsync rejects all that wait for it, poisons the log and is never tried again', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { segmentSizeBytes: 1 << 20, preallocateBytes: 1 << 16 });
-  const failures = listen(log);
+  const failures = collectFailures(log);
   await log.append(HARD_STATE, [entry(1, 1)], true);
   disk.failSync(1);
   const first = log.append(undefined, [entry(2, 1)], true);
@@ -47,7 +47,7 @@ test('a failed fsync rejects all that wait for it, poisons the log and is never 
     assert.match(String(error.details['file']), LOG_PATH);
   }
   const syncs = disk.counts.get('sync');
-  await isPoisoned(log);
+  await assertPoisoned(log);
   await settle();
   assert.is(disk.counts.get('sync'), syncs, 'no further fsync');
   assert.is(failures.length, 1);
@@ -150,7 +150,7 @@ test('a failed write poisons the log in every mode', async () => {
       segmentSizeBytes: 1 << 20,
       preallocateBytes: 1 << 16,
     });
-    const failures = listen(log);
+    const failures = collectFailures(log);
     await log.append(HARD_STATE, [entry(1, 1)], true);
     disk.failWrite(durability === 'relaxed' ? 2 : 1);
     if (durability === 'relaxed') {
@@ -163,7 +163,7 @@ test('a failed write poisons the log in every mode', async () => {
       assert.is((await failureOf(() => log.append(undefined, [entry(2, 1)], true))).code, 'STORAGE_FAILED');
     }
     assert.is(failures.length, 1, durability);
-    await isPoisoned(log);
+    await assertPoisoned(log);
     assert.is(failures.length, 1);
   }
 });
@@ -214,7 +214,7 @@ test('a full disk: no room is promised, hard states still go through, and it hea
   const ports = new VirtualPorts();
   const options = { ports, segmentSizeBytes: 8192, preallocateBytes: 4096 };
   const log = await openLog(disk, options);
-  const failures = listen(log);
+  const failures = collectFailures(log);
   await log.append(HARD_STATE, [], true);
   let next = 1;
   while (log.hasSpace(500)) {

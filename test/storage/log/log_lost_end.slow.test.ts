@@ -17,18 +17,18 @@ import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } fro
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 const OPTIONS = { segmentSizeBytes: 1024, preallocateBytes: 512 };
-const MARK = `${LOG_PATH}.durable`;
+const DURABLE_MARK_PATH = `${LOG_PATH}.durable`;
 
 /** Opens a log and appends 30 entries that span several segments. */
-async function filled(disk: MemoryDisk, durability: Durability = 'fsync'): Promise<SegmentedLog> {
+async function openFilledLog(disk: MemoryDisk, durability: Durability = 'fsync'): Promise<SegmentedLog> {
   const log = await openLog(disk, { ...OPTIONS, durability });
   for (let i = 1; i <= 30; i++) await log.append(i === 1 ? HARD_STATE : undefined, [entry(i, 1, 30)], true);
   return log;
 }
 
-async function closed(durability: Durability = 'fsync'): Promise<MemoryDisk> {
+async function diskWithClosedLog(durability: Durability = 'fsync'): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
-  await (await filled(disk, durability)).close();
+  await (await openFilledLog(disk, durability)).close();
   return disk;
 }
 
@@ -57,7 +57,7 @@ async function recordEnds(disk: MemoryDisk, path: string): Promise<number[]> {
   return ends;
 }
 
-async function assertRefused(disk: MemoryDisk, file: string, context: string): Promise<KvError> {
+async function assertRejected(disk: MemoryDisk, file: string, context: string): Promise<KvError> {
   const found = await verifyLog(disk, LOG_PATH);
   assert.ok(
     found.some((damage) => damage.severity === 'damage' && damage.file === file),
@@ -72,7 +72,7 @@ async function assertRefused(disk: MemoryDisk, file: string, context: string): P
 
 for (const durability of ['fsync', 'os', 'relaxed'] as const) {
   test(`any file of the log that is gone after an orderly close is missed (${durability})`, async () => {
-    const whole = await closed(durability);
+    const whole = await diskWithClosedLog(durability);
     const files = await usedFiles(whole);
     assert.ok(files.length >= 2);
     for (const [at, path] of files.entries()) {
@@ -80,7 +80,7 @@ for (const durability of ['fsync', 'os', 'relaxed'] as const) {
       await disk.remove(path);
       // The error for a gap names the segment before the gap.
       const told = at === files.length - 1 ? path : files[at === 0 ? 1 : at - 1]!;
-      await assertRefused(disk, told, `without ${path}`);
+      await assertRejected(disk, told, `without ${path}`);
     }
     const disk = whole.fork();
     for (const name of await disk.list(LOG_PATH)) await disk.remove(`${LOG_PATH}/${name}`);
@@ -92,14 +92,14 @@ for (const durability of ['fsync', 'os', 'relaxed'] as const) {
   });
 
   test(`a newest file that was cut between two records, or to nothing, is missed (${durability})`, async () => {
-    const whole = await closed(durability);
+    const whole = await diskWithClosedLog(durability);
     const newest = (await usedFiles(whole)).at(-1)!;
     const ends = await recordEnds(whole, newest);
     assert.ok(ends.length > 2);
     for (const end of [0, ...ends.slice(0, -1)]) {
       const disk = whole.fork();
       disk.cutShort(newest, end);
-      const { details } = await assertRefused(disk, newest, `cut to ${end}`);
+      const { details } = await assertRejected(disk, newest, `cut to ${end}`);
       assert.is(details['offset'], end);
     }
     const disk = whole.fork();
@@ -114,10 +114,10 @@ test('two files that changed places are refused, also the only one and the spare
     await disk.rename(b, a);
     await disk.rename('/data/between', b);
   };
-  const whole = await closed();
+  const whole = await diskWithClosedLog();
   const files = await usedFiles(whole);
   await swap(whole, files.at(-1)!, files.at(-2)!);
-  await assertRefused(whole, files.at(-2)!, 'the two newest');
+  await assertRejected(whole, files.at(-2)!, 'the two newest');
   const small = new MemoryDisk();
   const log = await openLog(small);
   await log.append(HARD_STATE, entries(1, 5, 1), true);
@@ -126,7 +126,7 @@ test('two files that changed places are refused, also the only one and the spare
   const spare = `${LOG_PATH}/0000000000000002-00000000.log`;
   await (await small.open(spare, 'create')).close();
   await swap(small, used!, spare);
-  await assertRefused(small, used!, 'the only one');
+  await assertRejected(small, used!, 'the only one');
 });
 
 test('after a power cut, too, a newest file is missed that had been there for a while', async () => {
@@ -134,10 +134,10 @@ test('after a power cut, too, a newest file is missed that had been there for a 
     disk.crash('none', () => 0);
     const newest = (await usedFiles(disk)).at(-1)!;
     await disk.remove(newest);
-    await assertRefused(disk, newest, context);
+    await assertRejected(disk, newest, context);
   };
   const begun = new MemoryDisk();
-  const log = await filled(begun);
+  const log = await openFilledLog(begun);
   await settle();
   await newestLost(begun, 'since the segment was begun');
   assert.is(log.lastIndex(), 30);
@@ -149,7 +149,7 @@ test('after a power cut, too, a newest file is missed that had been there for a 
   voted.crash('none', () => 0);
   const [file] = await usedFiles(voted);
   voted.cutShort(file!, HEADER_BYTES);
-  await assertRefused(voted, file!, 'since the vote');
+  await assertRejected(voted, file!, 'since the vote');
 
   const idle = new MemoryDisk();
   const ports = new VirtualPorts();
@@ -159,13 +159,13 @@ test('after a power cut, too, a newest file is missed that had been there for a 
   idle.crash('none', () => 0);
   const [only] = await usedFiles(idle);
   idle.cutShort(only!, HEADER_BYTES);
-  await assertRefused(idle, only!, 'since it was idle');
+  await assertRejected(idle, only!, 'since it was idle');
 });
 
 test('nothing speaks against a log whose entries were replaced by fewer, cut, or begun anew after a snapshot', async () => {
   for (const how of ['replaced', 'cut', 'reset'] as const) {
     for (const crash of [false, true]) {
-      const disk = await closed();
+      const disk = await diskWithClosedLog();
       const log = await openLog(disk, OPTIONS);
       if (how === 'replaced') await log.append({ term: 2, vote: 0, commit: 0 }, [entry(3, 2)], true);
       if (how === 'cut') await log.cut(25);
@@ -212,24 +212,24 @@ test('the mark never claims what was not synced: a power cut that takes all of t
 });
 
 test('a mark that is damaged, cut short or missing says nothing, and keeps no log from opening', async () => {
-  const whole = await closed();
+  const whole = await diskWithClosedLog();
   const newest = (await usedFiles(whole)).at(-1)!;
   for (let offset = 0; offset < 1024; offset++) {
     const disk = whole.fork();
-    disk.damage(MARK, offset, 1 << (offset % 8));
+    disk.damage(DURABLE_MARK_PATH, offset, 1 << (offset % 8));
     assert.is((await openLog(disk, OPTIONS)).lastIndex(), 30, `flip at ${offset}`);
   }
   for (const sizeBytes of [0, 20, 512, 540]) {
     const disk = whole.fork();
-    disk.cutShort(MARK, sizeBytes);
+    disk.cutShort(DURABLE_MARK_PATH, sizeBytes);
     const log = await openLog(disk, OPTIONS);
     assert.is(log.lastIndex(), 30, `cut to ${sizeBytes}`);
     await log.close();
     await disk.remove(newest);
-    await assertRefused(disk, newest, 'the next start has made it whole');
+    await assertRejected(disk, newest, 'the next start has made it whole');
   }
   // Simulate a log written by an older release that has no durable mark.
-  await whole.remove(MARK);
+  await whole.remove(DURABLE_MARK_PATH);
   const log = await openLog(whole, OPTIONS);
   assert.is(log.lastIndex(), 30);
 });
@@ -237,7 +237,7 @@ test('a mark that is damaged, cut short or missing says nothing, and keeps no lo
 test('a full disk leaves the mark as it was', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { segmentSizeBytes: 1 << 16, preallocateBytes: 1 << 14 });
-  await disk.remove(MARK);
+  await disk.remove(DURABLE_MARK_PATH);
   disk.takeRoom();
   await log.append(HARD_STATE, entries(1, 5, 1), true);
   await log.close();

@@ -17,13 +17,13 @@ import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } fro
 const MIB = 1024 * 1024;
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 /** With these options, appends extend past the preallocated zeros while free space is plentiful. */
-const LARGE = { segmentSizeBytes: 4 * MIB, preallocateBytes: 4096 };
+const LARGE_SEGMENTS = { segmentSizeBytes: 4 * MIB, preallocateBytes: 4096 };
 
 for (const durability of ['fsync', 'os'] satisfies Durability[]) {
   test(`an append that finds the disk full although there was ample room waits, and is written in its place (${durability})`, async () => {
     const disk = new MemoryDisk();
     const ports = new VirtualPorts();
-    const log = await openLog(disk, { ...LARGE, durability, ports });
+    const log = await openLog(disk, { ...LARGE_SEGMENTS, durability, ports });
     const failures: KvError[] = [];
     log.onFailure = (error) => failures.push(error);
     for (let i = 1; i <= 20; i++) {
@@ -52,14 +52,14 @@ for (const durability of ['fsync', 'os'] satisfies Durability[]) {
     await log.close();
     disk.crash('all', () => 0);
     assert.equal(await verifyLog(disk, LOG_PATH), []);
-    assert.equal(contents(await openLog(disk, LARGE)), before);
+    assert.equal(contents(await openLog(disk, LARGE_SEGMENTS)), before);
   });
 }
 
 test('an entry that was refused at once for want of room never turns up again', async () => {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
-  const log = await openLog(disk, { ...LARGE, durability: 'os', ports });
+  const log = await openLog(disk, { ...LARGE_SEGMENTS, durability: 'os', ports });
   for (let i = 1; i <= 20; i++) assert.ok(log.tryAppendSync(entry(i, 1, 9000)));
   disk.takeRoom(5000);
   // The payload is all zeros, so a partial write followed by preallocated zeros would read as a complete
@@ -70,7 +70,7 @@ test('an entry that was refused at once for want of room never turns up again', 
   await ports.advance(2000);
   await settle();
   disk.crash('none', () => 0);
-  assert.is((await openLog(disk, LARGE)).lastIndex(), 20);
+  assert.is((await openLog(disk, LARGE_SEGMENTS)).lastIndex(), 20);
 });
 
 test('a disk that copies on write and has no room even for what was taken ahead is waited for as well', async () => {
@@ -101,18 +101,18 @@ test('a disk that copies on write and has no room even for what was taken ahead 
 });
 
 /** Runs small and large appends across several segments, a compaction and a reset. */
-async function work(log: SegmentedLog): Promise<void> {
+async function runWorkload(log: SegmentedLog): Promise<void> {
   for (let i = 1; i <= 24; i++) {
     const hardState = i % 5 === 1 ? { term: i, vote: 1, commit: 0 } : undefined;
     await log.append(hardState, [entry(i, i - ((i - 1) % 5), i % 4 === 0 ? 700 : 40)], true);
   }
   await log.cut(12);
-  await resetWhenRoom(log, 40, 21);
+  await resetWithRetry(log, 40, 21);
   await log.append({ term: 30, vote: 2, commit: 0 }, entries(41, 50, 30, 100), true);
 }
 
 /** Retries a reset that fails with NO_SPACE. The failed reset changes nothing. */
-async function resetWhenRoom(log: SegmentedLog, index: number, term: number): Promise<void> {
+async function resetWithRetry(log: SegmentedLog, index: number, term: number): Promise<void> {
   for (;;) {
     try {
       return await log.reset(index, term);
@@ -136,7 +136,7 @@ for (const copyOnWrite of [false, true]) {
       const before = disk.operations;
       if (at > 0) disk.takeRoomAt(at, at % 100);
       let over = false;
-      const working = work(log).finally(() => {
+      const working = runWorkload(log).finally(() => {
         over = true;
       });
       for (let rounds = 0; !over; rounds++) {

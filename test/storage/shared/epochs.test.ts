@@ -5,14 +5,14 @@ import { KvError } from '../../../src/errors.ts';
 import { EpochReader, Epochs, epochWords } from '../../../src/storage/shared/epochs.ts';
 import { test } from '../../suite.ts';
 
-function lab(readers: number) {
+function createEpochs(readers: number) {
   const words = new Int32Array(new SharedArrayBuffer(4 * epochWords(readers)));
   const epochs = new Epochs(words, readers);
   return { words, epochs, readers: Array.from({ length: readers }, (_, i) => new EpochReader(words, i)) };
 }
 
 test('what nobody reads is freed at once', () => {
-  const { epochs } = lab(2);
+  const { epochs } = createEpochs(2);
   let freed = 0;
   epochs.retire(() => freed++);
   assert.is(freed, 1);
@@ -20,7 +20,7 @@ test('what nobody reads is freed at once', () => {
 });
 
 test('what a reader may see waits until it leaves; one that came later does not count', () => {
-  const { epochs, readers } = lab(2);
+  const { epochs, readers } = createEpochs(2);
   let freed = 0;
   readers[0]!.enter();
   assert.ok(readers[0]!.inside);
@@ -35,7 +35,7 @@ test('what a reader may see waits until it leaves; one that came later does not 
 });
 
 test('a reader that enters again and again holds nothing of before', () => {
-  const { epochs, readers } = lab(1);
+  const { epochs, readers } = createEpochs(1);
   let freed = 0;
   readers[0]!.enter();
   epochs.retire(() => freed++);
@@ -46,7 +46,7 @@ test('a reader that enters again and again holds nothing of before', () => {
 });
 
 test('a dead reader is forgotten', () => {
-  const { epochs, readers } = lab(1);
+  const { epochs, readers } = createEpochs(1);
   let freed = 0;
   readers[0]!.enter();
   epochs.retire(() => freed++);
@@ -55,7 +55,7 @@ test('a dead reader is forgotten', () => {
 });
 
 test('the counter goes round', () => {
-  const { words, epochs, readers } = lab(1);
+  const { words, epochs, readers } = createEpochs(1);
   for (const start of [2 ** 31 - 2, -2]) {
     Atomics.store(words, 0, start);
     for (let round = 0; round < 4; round++) {
@@ -106,7 +106,7 @@ test('never freed while a reader that saw it is inside, always freed once all ha
   );
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
-      const { epochs, readers } = lab(3);
+      const { epochs, readers } = createEpochs(3);
       const sees: Set<number>[] = [new Set(), new Set(), new Set()];
       const reachable = new Set([0]);
       const freed = new Set<number>();

@@ -13,7 +13,7 @@ import { SharedView } from '../../../src/storage/shared/shared_view.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { codeOfSync } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
-import { LateTree } from '../late_tree.ts';
+import { AsyncTree } from '../async_tree.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
 test('revisions are published whole, also where the high word changes, and never go back', () => {
@@ -78,22 +78,22 @@ test('impossible numbers of readers, and two threads for one reader, are refused
   shared.attach(1, () => {});
 });
 
-interface Trial {
+interface Fixture {
   readonly shared: SharedReads;
   readonly engine: StorageEngine;
   readonly pool: MemtablePool;
   readonly ports: SteppedPorts;
-  readonly tree: LateTree;
+  readonly tree: AsyncTree;
   attach(reader: number): SharedView;
   put(key: string, bytes: number): number;
   /** Writes keys until the engine freezes another memtable. */
   rotate(): void;
 }
 
-async function createTrial(): Promise<Trial> {
+async function createFixture(): Promise<Fixture> {
   const ports = new SteppedPorts();
   const shared = new SharedReads(2);
-  const tree = new LateTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
+  const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const pool = new MemtablePool({ sizeBytes: 256 * 1024, readers: 2 }, 1, (memtable) =>
     shared.forget(memtable),
   );
@@ -120,7 +120,7 @@ async function createTrial(): Promise<Trial> {
   return { shared, engine, pool, ports, tree, attach, put, rotate };
 }
 
-function hold(tree: LateTree): () => void {
+function hold(tree: AsyncTree): () => void {
   let open = (): void => {};
   tree.gate = new Promise((resolve) => {
     open = resolve;
@@ -143,12 +143,12 @@ function read(view: SharedView, key: string): number | undefined {
   }
 }
 
-async function flushed(trial: Trial): Promise<void> {
+async function flushed(trial: Fixture): Promise<void> {
   while (trial.engine.stats().frozenMemtables > 0) await new Promise((resolve) => setImmediate(resolve));
 }
 
 test('a reader sees every entry when it was applied, across rotations, and whoever came late too', async () => {
-  const trial = await createTrial();
+  const trial = await createFixture();
   const open = hold(trial.tree);
   const early = trial.attach(0);
   assert.is(read(early, 'a'), undefined);
@@ -170,7 +170,7 @@ test('a reader sees every entry when it was applied, across rotations, and whoev
 });
 
 test('a memtable is not used again while a reader is inside, not even when that thread hangs; it is when the thread has ended', async () => {
-  const trial = await createTrial();
+  const trial = await createFixture();
   const [stuck, other] = [trial.attach(0), trial.attach(1)];
   const value = trial.put('a', 10);
   stuck.enter();
@@ -192,7 +192,7 @@ test('a memtable is not used again while a reader is inside, not even when that 
 });
 
 test('readers hear of memories that are not used any more', async () => {
-  const trial = await createTrial();
+  const trial = await createFixture();
   const messages: MemoryMessage[] = [];
   const attachment = trial.shared.attach(0, (message) => messages.push(message));
   assert.is(attachment.memories.length, 1);

@@ -13,11 +13,11 @@ import { test } from '../../suite.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
 const MIB = 1024 * 1024;
-const FRAME = 32;
-const RECENCY = 36;
+const FRAME_OFFSET = 32;
+const RECENCY_OFFSET = 36;
 
 /** In-memory block entries that belong to no table. */
-class Entries {
+class BlockEntries {
   readonly memory: TableMemory;
   readonly cache: BlockCache;
   readonly base: number;
@@ -45,8 +45,8 @@ class Entries {
 
   /** Simulates a block read. Returns true on a cache hit. */
   touch(i: number): boolean {
-    if (this.word(i, FRAME) !== 0) {
-      const word = (this.at(i) + RECENCY) >>> 2;
+    if (this.word(i, FRAME_OFFSET) !== 0) {
+      const word = (this.at(i) + RECENCY_OFFSET) >>> 2;
       this.memory.u32[word] = Math.min(3, this.memory.u32[word]! + 1);
       return true;
     }
@@ -64,11 +64,11 @@ test('the bound holds, frames never overlap, and what an entry points to is its 
   const random = seeded(1);
   const sizes = [100, 4096, 5000, 16_384, 70_000, 256 * 1024, 256 * 1024 + 1];
   const count = 300;
-  const entries = new Entries(count, 1024 * 1024, (i) => sizes[i % sizes.length]!);
+  const entries = new BlockEntries(count, 1024 * 1024, (i) => sizes[i % sizes.length]!);
   for (let step = 0; step < 20_000; step++) {
     const i = Math.floor(random() ** 2 * count);
     entries.touch(i);
-    const frame = entries.word(i, FRAME);
+    const frame = entries.word(i, FRAME_OFFSET);
     if (frame !== 0) assert.is(entries.memory.u32[frame >>> 2], i);
     assert.ok(entries.cache.usedBytes <= entries.cache.limitBytes);
     if (step % 500 !== 0) continue;
@@ -76,7 +76,7 @@ test('the bound holds, frames never overlap, and what an entry points to is its 
     let used = 0;
     let frames = 0;
     for (let other = 0; other < count; other++) {
-      const at = entries.word(other, FRAME);
+      const at = entries.word(other, FRAME_OFFSET);
       if (at === 0) continue;
       frames++;
       const units = Math.ceil(entries.word(other, 28) / UNIT_BYTES);
@@ -89,7 +89,7 @@ test('the bound holds, frames never overlap, and what an entry points to is its 
     assert.is(entries.cache.usedBytes, used);
     assert.is(entries.cache.frames, frames);
   }
-  for (let i = 6; i < count; i += 7) assert.is(entries.word(i, FRAME), 0, 'too large to be cached');
+  for (let i = 6; i < count; i += 7) assert.is(entries.word(i, FRAME_OFFSET), 0, 'too large to be cached');
   assert.ok(entries.cache.evictions > 100);
   assert.ok(entries.memory.arenaBytes < 10 * 1024 * 1024);
   entries.cache.drop(entries.base, count);
@@ -99,7 +99,7 @@ test('the bound holds, frames never overlap, and what an entry points to is its 
 });
 
 test('a cache without room takes nothing', () => {
-  const entries = new Entries(10, 4095, () => 4096);
+  const entries = new BlockEntries(10, 4095, () => 4096);
   for (let round = 0; round < 5; round++) for (let i = 0; i < 10; i++) assert.is(entries.touch(i), false);
   assert.is(entries.cache.admissions, 0);
 });
@@ -107,7 +107,7 @@ test('a cache without room takes nothing', () => {
 test('reading much once does not push out what is read often', () => {
   const frames = 200;
   const count = 20_000;
-  const entries = new Entries(count, frames * UNIT_BYTES, () => 4000);
+  const entries = new BlockEntries(count, frames * UNIT_BYTES, () => 4000);
   const random = seeded(3);
   const hot = 150;
   const readHot = (times: number): number => {
@@ -131,7 +131,7 @@ test('reading much once does not push out what is read often', () => {
 
 test('skewed reads: the cache serves most of them', () => {
   const count = 10_000;
-  const entries = new Entries(count, (count / 10) * UNIT_BYTES, () => 4096);
+  const entries = new BlockEntries(count, (count / 10) * UNIT_BYTES, () => 4096);
   const random = seeded(4);
   let hits = 0;
   for (let i = 0; i < 60_000; i++) {
@@ -143,12 +143,12 @@ test('skewed reads: the cache serves most of them', () => {
 
 test('frames that readers may look at are not reused, and bound what the cache takes', () => {
   const frames = 64;
-  const entries = new Entries(1000, frames * UNIT_BYTES, () => 4096);
+  const entries = new BlockEntries(1000, frames * UNIT_BYTES, () => 4096);
   const { memory } = entries;
   const { reader } = memory.addReader();
   for (let i = 0; i < frames; i++) entries.touch(i);
   memory.epochOf(reader).enter();
-  const seen = entries.word(0, FRAME);
+  const seen = entries.word(0, FRAME_OFFSET);
   const before = memory.u32[seen >>> 2];
   for (let round = 0; round < 20; round++) for (let i = frames; i < frames + 30; i++) entries.touch(i);
   assert.is(memory.u32[seen >>> 2], before, 'what the reader found is still there');
@@ -158,14 +158,14 @@ test('frames that readers may look at are not reused, and bound what the cache t
   memory.reclaim();
   assert.is(memory.retiredBytes, 0);
   for (let round = 0; round < 20; round++) for (let i = frames; i < frames + 30; i++) entries.touch(i);
-  assert.ok(entries.word(frames + 29, FRAME) !== 0, 'and admission goes on');
+  assert.ok(entries.word(frames + 29, FRAME_OFFSET) !== 0, 'and admission goes on');
 });
 
 test('a frame that was never shown can be given back', () => {
-  const entries = new Entries(3, 10 * UNIT_BYTES, () => 4096);
+  const entries = new BlockEntries(3, 10 * UNIT_BYTES, () => 4096);
   const frame = entries.cache.admit(entries.at(1));
   assert.ok(frame > 0);
-  assert.is(entries.word(1, FRAME), 0);
+  assert.is(entries.word(1, FRAME_OFFSET), 0);
   entries.cache.cancel(entries.at(1), frame);
   assert.is(entries.cache.usedBytes, 0);
   assert.is(entries.cache.frames, 0);
@@ -220,7 +220,7 @@ test('the automatic cache takes a quarter of the memory, and stops growing while
     limitBytes: 400 * MIB,
     availableBytes: () => availableBytes,
   });
-  const entries = new Entries(20_000, blockCacheBytes, () => 65_536, { mayGrow: cacheMayGrow });
+  const entries = new BlockEntries(20_000, blockCacheBytes, () => 65_536, { mayGrow: cacheMayGrow });
   for (let i = 0; i < 20_000; i++) entries.touch(i);
   assert.is(entries.cache.usedBytes, 64 * MIB);
   availableBytes = 300 * MIB;
@@ -232,7 +232,7 @@ test('the automatic cache takes a quarter of the memory, and stops growing while
 });
 
 test('cached blocks make way for filters and indexes', () => {
-  const entries = new Entries(5_000, 16 * MIB, () => 4096, { maximumBytes: 16 * MIB });
+  const entries = new BlockEntries(5_000, 16 * MIB, () => 4096, { maximumBytes: 16 * MIB });
   for (let i = 0; i < 5_000; i++) entries.touch(i);
   assert.is(entries.memory.allocate(2 * MIB), 0);
   assert.ok(entries.memory.mustAllocate(2 * MIB) > 0);

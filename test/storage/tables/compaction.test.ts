@@ -16,8 +16,8 @@ import { MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.
 import { bytes } from '../../bytes.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { plainRecord, randomKey, showAll, tombstone } from '../record_model.ts';
-import { compacted, DIRECTORY, MergeLab, randomHistory } from './merge_lab.ts';
+import { formatRecords, plainRecord, randomKey, tombstone } from '../record_model.ts';
+import { DIRECTORY, MergeLab, randomHistory, referenceCompact } from './merge_lab.ts';
 import { BlockDecoder, readTable } from './table_kit.ts';
 
 const decoder = new BlockDecoder();
@@ -86,8 +86,8 @@ test('compaction keeps exactly what a plain reading of the rules keeps, cut betw
         ({ smallestKey, largestKey }) =>
           compareKeys(smallestKey, key) <= 0 && compareKeys(key, largestKey) <= 0,
       );
-    const expected = compacted(model.records, compactRevision, mayDrop);
-    assert.equal(showAll(await readAll(lab, outputs)), showAll(expected), `round ${round}`);
+    const expected = referenceCompact(model.records, compactRevision, mayDrop);
+    assert.equal(formatRecords(await readAll(lab, outputs)), formatRecords(expected), `round ${round}`);
     for (let i = 1; i < outputs.length; i++)
       assert.ok(compareKeys(outputs[i - 1]!.largestKey, outputs[i]!.smallestKey) < 0, 'cut between keys');
     const dataBytes = outputs.reduce((sum, info) => sum + info.fileBytes, 0);
@@ -146,7 +146,7 @@ test('records of every size go through: longest keys, largest values', async () 
     const outputs = await runMerge(jobOf(lab, inputs, { sync }));
     const records = await readAll(lab, outputs);
     const expected = [...newer, ...older].sort(compareRecords);
-    assert.equal(showAll(records), showAll(expected));
+    assert.equal(formatRecords(records), formatRecords(expected));
     records.forEach((record, i) => {
       assert.is(Buffer.compare(record.value, expected[i]!.value), 0);
     });
@@ -217,9 +217,9 @@ test('damage in an input is named, wherever it is', async () => {
     victim.fileBytes - 60,
   ];
   for (const offset of places) {
-    await lab.flip(victim, offset);
+    await lab.flipBit(victim, offset);
     const { error, names } = await outcomeOf(jobOf(lab, inputs));
-    await lab.flip(victim, offset);
+    await lab.flipBit(victim, offset);
     assert.ok(error instanceof KvError && error.code === 'CORRUPT', `offset ${offset}`);
     assert.is(error.details['file'], path);
     assert.type(error.details['problem'], 'string');
@@ -249,13 +249,13 @@ test('merges use one memory, which they do not lengthen; a job that failed keeps
   for (const run of runs) inputs.push(await lab.writeRun(run, 100));
   const memories = new MergeMemoryPool(64 * 1024 * 1024, 'debug');
   const first = await runMerge(jobOf(lab, inputs, { memories }));
-  const expected = showAll(await readAll(lab, first));
+  const expected = formatRecords(await readAll(lab, first));
   const { idleBytes } = memories;
   assert.ok(idleBytes > 0);
   for (let round = 0; round < 10; round++) {
     const sync = round % 2 === 0;
     assert.equal(
-      showAll(await readAll(lab, await runMerge(jobOf(lab, inputs, { memories, sync })))),
+      formatRecords(await readAll(lab, await runMerge(jobOf(lab, inputs, { memories, sync })))),
       expected,
     );
   }

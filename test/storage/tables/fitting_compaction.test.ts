@@ -9,18 +9,18 @@ import { fitToFreeSpace } from '../../../src/storage/tables/compaction/fitting_c
 import { bytesOfTables } from '../../../src/storage/tables/format/levels.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { type Cell, OPTIONS, PaperStore } from './paper_store.ts';
+import { type Cell, OPTIONS, SimulatedStore } from './paper_store.ts';
 
 /**
  * Space for two tables of maximum size. A table can exceed the target size if its last key has several
  * versions.
  */
-const ROOM_BYTES = 2.5 * OPTIONS.tableSizeBytes;
+const FREE_BYTES = 2.5 * OPTIONS.tableSizeBytes;
 
 /**
  * Returns a function that shrinks a compaction to fit `roomBytes`, assuming that the merge drops no records.
  */
-function within(store: PaperStore, roomBytes: number): (picked: Compaction) => Compaction | undefined {
+function fitWithin(store: SimulatedStore, roomBytes: number): (picked: Compaction) => Compaction | undefined {
   const fits = (merge: Merge): boolean => bytesOfTables(merge.inputs.flat()) <= roomBytes;
   return (picked) => (picked.kind === 'move' ? picked : fitToFreeSpace(store.levels, picked, OPTIONS, fits));
 }
@@ -29,18 +29,18 @@ test('property: with room for two tables a store on paper compacts all that it w
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
       const random = seeded(seed);
-      const store = new PaperStore();
+      const store = new SimulatedStore();
       const model = new Map<number, number>();
       for (let flush = 0; flush < 60; flush++) {
-        store.flushSome(random, keys, model);
-        store.mostBytes = 0;
+        store.flushRandom(random, keys, model);
+        store.peakBytes = 0;
         const before = bytesOfTables(store.levels.all());
-        store.settle(within(store, ROOM_BYTES));
-        assert.ok(store.mostBytes <= before + ROOM_BYTES, `${store.mostBytes} B, from ${before} B`);
+        store.compactUntilIdle(fitWithin(store, FREE_BYTES));
+        assert.ok(store.peakBytes <= before + FREE_BYTES, `${store.peakBytes} B, from ${before} B`);
         if (flush % 10 === 9) assert.equal([...store.visible()].sort(), [...model].sort());
       }
       store.compactRevision = store.revision;
-      store.settle(within(store, ROOM_BYTES));
+      store.compactUntilIdle(fitWithin(store, FREE_BYTES));
       assert.ok(store.levels.runCount() < OPTIONS.l0Trigger, 'level 0 is in order');
       assert.equal([...store.visible()].sort(), [...model].sort());
       const records = store.levels.all().reduce((sum, table) => sum + table.info.recordCount, 0);
@@ -51,18 +51,18 @@ test('property: with room for two tables a store on paper compacts all that it w
 });
 
 test('two keys of three are deleted where there is room for two tables: their room comes back', () => {
-  const store = new PaperStore();
+  const store = new SimulatedStore();
   const put = (key: number, dead: boolean): Cell => ({ key, revision: ++store.revision, dead });
   for (let flush = 0; flush < 30; flush++) {
     store.flush(Array.from({ length: 100 }, (_, i) => put(i * 30 + flush, false)));
-    store.settle();
+    store.compactUntilIdle();
   }
   const fullBytes = bytesOfTables(store.levels.all());
   const deleted = Array.from({ length: 3_000 }, (_, key) => key).filter((key) => key % 3 > 0);
   for (let flush = 0; flush < 20; flush++) {
     store.flush(deleted.filter((_, at) => at % 20 === flush).map((key) => put(key, true)));
     store.compactRevision = store.revision;
-    store.settle(within(store, ROOM_BYTES));
+    store.compactUntilIdle(fitWithin(store, FREE_BYTES));
   }
   assert.is(store.visible().size, 1_000);
   const leftBytes = bytesOfTables(store.levels.all());

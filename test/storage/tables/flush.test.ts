@@ -18,8 +18,8 @@ import { type FlushOptions, runFlush } from '../../../src/storage/tables/jobs/fl
 import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { showAll } from '../record_model.ts';
-import { BlockDecoder, hardRecords, type RecordShape, readTable } from './table_kit.ts';
+import { formatRecords } from '../record_model.ts';
+import { BlockDecoder, edgeCaseRecords, type RecordShape, readTable } from './table_kit.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -38,12 +38,12 @@ function put(memtable: Memtable, record: StoredRecord): void {
 
 /** Fills a memtable with edge-case records in revision order, and returns the records. */
 function fill(memtable: Memtable, seed: number, shape: RecordShape): StoredRecord[] {
-  const records = hardRecords(seeded(seed), shape);
+  const records = edgeCaseRecords(seeded(seed), shape);
   for (const record of [...records].sort((a, b) => a.modRevision - b.modRevision)) put(memtable, record);
   return records;
 }
 
-function numbers(): () => number {
+function fileNumberCounter(): () => number {
   let next = 1;
   return () => next++;
 }
@@ -55,7 +55,7 @@ function flush(disk: Disk, directory: string, memtable: Memtable, more: Partial<
     memory: memtable.sharedMemory,
     compactRevision: 0,
     options: OPTIONS,
-    nextFileNumber: numbers(),
+    nextFileNumber: fileNumberCounter(),
     build: 'debug',
     ...more,
   });
@@ -73,7 +73,7 @@ async function recordsOf(
 }
 
 function expected(memtable: Memtable, compactRevision: number): string[] {
-  return showAll([...new CompactedRun(memtable, compactRevision).records()].map(copyRecord));
+  return formatRecords([...new CompactedRun(memtable, compactRevision).records()].map(copyRecord));
 }
 
 const shapes = [
@@ -105,7 +105,10 @@ test('a flush holds what the memtable holds, and changes nothing below its top',
             const after = new Uint8Array(memtable.sharedMemory.buffer, 4096, memtable.usedBytes - 4096);
             assert.is(Buffer.compare(before, after), 0);
             assert.is(tables.length, 1);
-            assert.equal(showAll(await recordsOf(disk, place, tables)), expected(memtable, compactRevision));
+            assert.equal(
+              formatRecords(await recordsOf(disk, place, tables)),
+              expected(memtable, compactRevision),
+            );
             await disk.remove(tablePath(place, 1));
           }
       }
@@ -127,7 +130,7 @@ test('outputs are cut near the size that was asked for, between different keys',
     assert.ok(table.fileBytes < 130 * KIB, `${table.fileBytes} B`);
     if (i + 1 < tables.length) assert.ok(table.fileBytes > 90 * KIB, `${table.fileBytes} B`);
   });
-  assert.equal(showAll(await recordsOf(disk, '', tables)), expected(memtable, 0));
+  assert.equal(formatRecords(await recordsOf(disk, '', tables)), expected(memtable, 0));
 });
 
 test('a flush of nothing writes nothing', async () => {
@@ -144,7 +147,7 @@ test('the largest values and the longest keys are flushed, in their order', asyn
     memtable.put(key, new Uint8Array(8 * MIB).fill(i), i + 1, 1, 1, 0, 0, 0n, 0);
   }
   const tables = await flush(disk, '', memtable, { build: 'release' });
-  assert.equal(showAll(await recordsOf(disk, '', tables)), expected(memtable, 0));
+  assert.equal(formatRecords(await recordsOf(disk, '', tables)), expected(memtable, 0));
 });
 
 test('a memtable whose memory is at its maximum is flushed all the same', async () => {
@@ -171,7 +174,7 @@ test('a memtable whose memory is at its maximum is flushed all the same', async 
       assert.ok(tables.length >= 2);
       assert.is(tables[0]!.fileNumber, 1);
       assert.is((await disk.list('')).length, tables.length);
-      assert.equal(showAll(await recordsOf(disk, '', tables)), expected(memtable, compactRevision));
+      assert.equal(formatRecords(await recordsOf(disk, '', tables)), expected(memtable, compactRevision));
       for (const name of await disk.list('')) await disk.remove(name);
     }
   }
@@ -224,7 +227,7 @@ async function* pages(records: readonly StoredRecord[], size: number): AsyncGene
 
 test('tables from records: the same records, cut between keys', async () => {
   const disk = new MemoryDisk();
-  const records = hardRecords(seeded(4), { keys: 500, versions: 9, valueBytes: 600 });
+  const records = edgeCaseRecords(seeded(4), { keys: 500, versions: 9, valueBytes: 600 });
   for (const compression of ['none', 'lz4'] as const)
     for (const sync of [false, true]) {
       const options = { ...OPTIONS, compression, tableSizeBytes: 100 * KIB };
@@ -233,14 +236,14 @@ test('tables from records: the same records, cut between keys', async () => {
         directory: '',
         records: pages(records, 37),
         options,
-        nextFileNumber: numbers(),
+        nextFileNumber: fileNumberCounter(),
         build: 'debug',
         sync,
       });
       assert.ok(tables.length > 3);
       for (let i = 1; i < tables.length; i++)
         assert.ok(compareKeys(tables[i - 1]!.largestKey, tables[i]!.smallestKey) < 0);
-      assert.equal(showAll(await recordsOf(disk, '', tables)), showAll(records));
+      assert.equal(formatRecords(await recordsOf(disk, '', tables)), formatRecords(records));
       for (const name of await disk.list('')) await disk.remove(name);
     }
   assert.equal(
@@ -249,7 +252,7 @@ test('tables from records: the same records, cut between keys', async () => {
       directory: '',
       records: pages([], 1),
       options: OPTIONS,
-      nextFileNumber: numbers(),
+      nextFileNumber: fileNumberCounter(),
     }),
     [],
   );
@@ -291,7 +294,7 @@ test('records that are out of order or impossible are refused, and no table stay
       directory: '',
       records,
       options,
-      nextFileNumber: numbers(),
+      nextFileNumber: fileNumberCounter(),
     }).catch((e: unknown) => e);
     assert.ok(error instanceof KvError && error.code === 'INTERNAL');
     assert.equal(await disk.list(''), []);

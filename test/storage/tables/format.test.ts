@@ -26,7 +26,7 @@ import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.t
 import { createWasmMemory, instantiateWasm } from '../../../src/storage/wasm_module.ts';
 import { test } from '../../suite.ts';
 import { anyKey } from '../memtable_model.ts';
-import { must } from './table_kit.ts';
+import { unwrap } from './table_kit.ts';
 
 function problemOf<T>(decoded: Decoded<T>): string {
   return decoded.ok ? 'none' : decoded.problem;
@@ -91,7 +91,7 @@ const properties = {
 
 test('properties come back, and impossible ones are refused', () => {
   const section = encodeProperties(properties);
-  assert.equal(must(decodeProperties(section)), properties);
+  assert.equal(unwrap(decodeProperties(section)), properties);
   const wrong: [Partial<typeof properties>, RegExp][] = [
     [{ keyCount: 0 }, /contradict/],
     [{ keyCount: 11 }, /contradict/],
@@ -125,7 +125,7 @@ const footer = {
 };
 
 test('a footer comes back, and one whose sections do not fit is refused', () => {
-  assert.equal(must(decodeFooter(encodeFooter(footer), 351)), footer);
+  assert.equal(unwrap(decodeFooter(encodeFooter(footer), 351)), footer);
   const wrong: [Partial<typeof footer>, RegExp][] = [
     [{ filterOffset: 99 }, /follow each other/],
     [{ filterOffset: 0, filterLength: 172 }, /follow each other/],
@@ -164,7 +164,7 @@ function sampleIndex(): IndexBuilder {
 }
 
 test('an index comes back', () => {
-  const view = must(decodeIndex(sampleIndex().encode(), 180));
+  const view = unwrap(decodeIndex(sampleIndex().encode(), 180));
   assert.is(view.count, 3);
   assert.equal([...view.separator(2)], [9, 9]);
   assert.equal(
@@ -208,7 +208,7 @@ test('an index that contradicts itself is refused', () => {
 test('a filter comes back, and one of another length is refused', () => {
   const bits = Uint8Array.from({ length: 128 }, (_, i) => i);
   const section = Buffer.concat(encodeFilter(bits));
-  const decoded = must(decodeFilter(section));
+  const decoded = unwrap(decodeFilter(section));
   assert.is(decoded.blocks, 2);
   assert.is(Buffer.compare(decoded.bits, bits), 0);
   section[0] = 3;

@@ -13,7 +13,7 @@ import {
 } from '../../../src/storage/tables/format/levels.ts';
 import { bytes } from '../../bytes.ts';
 import { test } from '../../suite.ts';
-import { placed, tableInfo } from './placed_tables.ts';
+import { placedTable, tableInfo } from './placed_tables.ts';
 
 function levelsOf(lists: PlacedTable[][], flushSequence = 9): Levels {
   return Levels.of(
@@ -46,11 +46,11 @@ test('flushes come into level 0, newest first, and count as runs', () => {
 });
 
 test('a change takes tables out wherever they are and puts others in order where it says', () => {
-  const upper = placed('c', 'e');
-  const left = placed('a', 'b');
-  const right = placed('f', 'g');
+  const upper = placedTable('c', 'e');
+  const left = placedTable('a', 'b');
+  const right = placedTable('f', 'g');
   const levels = levelsOf([[], [upper], [left, right]]);
-  const merged = placed('c', 'd');
+  const merged = placedTable('c', 'd');
   const after = levels.withChange({ removed: [upper], added: [merged], level: 2 });
   assert.equal(after.level(2), [left, merged, right]);
   assert.is(after.level(1).length, 0);
@@ -62,16 +62,19 @@ test('a change takes tables out wherever they are and puts others in order where
 });
 
 test('whatever breaks an invariant is refused', () => {
-  const table = placed('a', 'c');
+  const table = placedTable('a', 'c');
   const wrong: [PlacedTable[][], RegExp][] = [
-    [[[], [placed('a', 'c'), placed('c', 'd')]], /overlap/],
-    [[[], [placed('d', 'e'), placed('a', 'b')]], /overlap/],
-    [[[placed('a', 'c', { flushSequence: 2 }), placed('b', 'd', { flushSequence: 2 })]], /overlap/],
-    [[[placed('a', 'c', { flushSequence: 2 }), placed('b', 'd', { flushSequence: 3 })]], /newest first/],
-    [[[], [placed('b', 'a')]], /end before/],
+    [[[], [placedTable('a', 'c'), placedTable('c', 'd')]], /overlap/],
+    [[[], [placedTable('d', 'e'), placedTable('a', 'b')]], /overlap/],
+    [[[placedTable('a', 'c', { flushSequence: 2 }), placedTable('b', 'd', { flushSequence: 2 })]], /overlap/],
+    [
+      [[placedTable('a', 'c', { flushSequence: 2 }), placedTable('b', 'd', { flushSequence: 3 })]],
+      /newest first/,
+    ],
+    [[[], [placedTable('b', 'a')]], /end before/],
     [[[table], [table]], /twice/],
-    [[[placed('a', 'b', { flushSequence: 10 })]], /flush 10/],
-    [[[], [placed('a', 'b', { flushSequence: 0 })]], /flush 0/],
+    [[[placedTable('a', 'b', { flushSequence: 10 })]], /flush 10/],
+    [[[], [placedTable('a', 'b', { flushSequence: 0 })]], /flush 0/],
   ];
   for (const [lists, message] of wrong) {
     assert.throws(
@@ -85,8 +88,8 @@ test('whatever breaks an invariant is refused', () => {
 
 test('overlaps include both ends', () => {
   const levels = levelsOf([
-    [placed('a', 'z', { flushSequence: 2 }), placed('k', 'k')],
-    [placed('b', 'd'), placed('f', 'h'), placed('k', 'm')],
+    [placedTable('a', 'z', { flushSequence: 2 }), placedTable('k', 'k')],
+    [placedTable('b', 'd'), placedTable('f', 'h'), placedTable('k', 'm')],
   ]);
   const found = (level: number, from: string, to: string): string[] =>
     levels.overlapping(level, span(from, to)).map(({ info }) => Buffer.from(info.smallestKey).toString());
@@ -111,7 +114,7 @@ test('property: overlap queries by search agree with looking at every table', ()
       const sortedCuts = [...cuts].sort((x, y) => x - y);
       const tables: PlacedTable[] = [];
       for (let i = 0; i + 1 < sortedCuts.length; i += 2)
-        tables.push(placed(name(sortedCuts[i]!), name(sortedCuts[i + 1]!)));
+        tables.push(placedTable(name(sortedCuts[i]!), name(sortedCuts[i + 1]!)));
       const levels = levelsOf([[], tables]);
       const wanted = span(name(Math.min(a, b)), name(Math.max(a, b)));
       const expected = tables.filter(({ info }) => overlaps(info, wanted));

@@ -8,7 +8,7 @@ import { compareRecords, type StoredRecord } from '../../../src/record.ts';
 import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { show } from '../record_model.ts';
+import { formatRecord } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import {
   type BuiltLevels,
@@ -22,12 +22,12 @@ import {
   SlowDisk,
   writeTable,
 } from './set_lab.ts';
-import { hardRecords } from './table_kit.ts';
+import { edgeCaseRecords } from './table_kit.ts';
 
 const KIB = 1024;
 
 /** Reads random present and absent keys at random revisions and compares the results with the model. */
-async function compare(set: TableSet, built: BuiltLevels, random: () => number, rounds: number) {
+async function compareWithModel(set: TableSet, built: BuiltLevels, random: () => number, rounds: number) {
   const model = new Model(built.records);
   const newest = built.records.reduce((most, { modRevision }) => Math.max(most, modRevision), 0);
   for (let i = 0; i < rounds; i++) {
@@ -38,7 +38,7 @@ async function compare(set: TableSet, built: BuiltLevels, random: () => number, 
     const revision = random() < 0.4 ? newest : Math.floor(random() * (newest + 2));
     const expected = model.get(key, revision);
     const got = random() < 0.5 ? set.getNow(key, revision) : await set.get(key, revision);
-    assert.is(show(got), show(expected), `at ${revision}`);
+    assert.is(formatRecord(got), formatRecord(expected), `at ${revision}`);
     if (expected !== undefined) assert.ok(set.mayContain(key));
   }
 }
@@ -57,7 +57,7 @@ test('answers are those of the model, with every size of the cache and of blocks
   for (const cacheBytes of [0, 4 * KIB, 20 * KIB, 100 * KIB, 4096 * KIB]) {
     const set = makeSet(disk, { cacheBytes });
     await openAll(set, built);
-    await compare(set, built, random, 1500);
+    await compareWithModel(set, built, random, 1500);
     const stats = set.stats();
     assert.ok(stats.cacheBytes <= cacheBytes, `${stats.cacheBytes} of ${cacheBytes}`);
     assert.is(stats.openTables, built.tables.length);
@@ -86,7 +86,7 @@ test('blocks of a few entries, compressed blocks, both builds', async () => {
       });
       const set = makeSet(disk, { build, cacheBytes: 64 * KIB });
       await openAll(set, built);
-      await compare(set, built, random, 800);
+      await compareWithModel(set, built, random, 800);
       await set.close();
     }
   }
@@ -96,13 +96,13 @@ test('keys that are hard: extensions, shared beginnings, long ones, the ends of 
   for (const seed of [1, 2, 3]) {
     const random = seeded(seed);
     const disk = await makeDisk();
-    const records = hardRecords(random, { keys: 300, versions: 6, valueBytes: 400 });
+    const records = edgeCaseRecords(random, { keys: 300, versions: 6, valueBytes: 400 });
     const info = await writeTable(disk, 'tables', 1, records, { blockSizeBytes: 512 });
     const set = makeSet(disk, { cacheBytes: 64 * KIB });
     const keys = [...new Map(records.map(({ key }) => [Buffer.from(key).toString('hex'), key])).values()];
     const built = { records, tables: [info], levels: [[], [1]], keys };
     await openAll(set, built);
-    await compare(set, built, random, 1500);
+    await compareWithModel(set, built, random, 1500);
     for (const { key, modRevision } of records) {
       assert.is(set.getNow(key, modRevision)?.modRevision, modRevision);
     }
@@ -179,7 +179,7 @@ test('large values and keys, plain and compressed, are never cached past their b
       for (let round = 0; round < 3; round++) {
         for (const record of records) {
           const got = set.getNow(record.key, 100);
-          assert.is(show(got), show(record));
+          assert.is(formatRecord(got), formatRecord(record));
           assert.is(Buffer.compare(got!.value, record.value), 0);
         }
       }
@@ -203,7 +203,7 @@ test('answers own their values', async () => {
   for (const record of records) {
     const first = set.getNow(record.key, 10)!;
     first.value.fill(0xee);
-    assert.is(show(set.getNow(record.key, 10)), show(record));
+    assert.is(formatRecord(set.getNow(record.key, 10)), formatRecord(record));
     assert.is(first.key, record.key);
   }
   await set.close();
@@ -212,7 +212,7 @@ test('answers own their values', async () => {
 test('blocks are found by key, for cursors', async () => {
   const random = seeded(17);
   const disk = await makeDisk();
-  const records = hardRecords(random, { keys: 300, versions: 4, valueBytes: 200 });
+  const records = edgeCaseRecords(random, { keys: 300, versions: 4, valueBytes: 200 });
   const info = await writeTable(disk, 'tables', 5, records, { blockSizeBytes: 256 });
   const set = makeSet(disk);
   await openAll(set, { records, tables: [info], levels: [[5]], keys: [] });
@@ -251,7 +251,7 @@ test('reads that wait for the disk give the same answers, whatever is asked and 
   for (const cacheBytes of [0, 40 * KIB, 4096 * KIB]) {
     const ports = new SteppedPorts();
     const disk = new SlowDisk(inner, ports);
-    const set = makeSet(disk.port(), { cacheBytes, ports });
+    const set = makeSet(disk.asDisk(), { cacheBytes, ports });
     await openAll(set, built);
     disk.readMs = 10;
     set.getNow(built.keys[0]!, 3000);
@@ -267,9 +267,11 @@ test('reads that wait for the disk give the same answers, whatever is asked and 
         waited++;
         // The caller may overwrite its key buffer while the read is pending.
         mine.fill(0xee);
-        asked.push(answer.then((got) => assert.is(show(got), show(model.get(key, revision)))));
+        asked.push(
+          answer.then((got) => assert.is(formatRecord(got), formatRecord(model.get(key, revision)))),
+        );
       } else {
-        assert.is(show(answer), show(model.get(key, revision)));
+        assert.is(formatRecord(answer), formatRecord(model.get(key, revision)));
       }
       if (i % 100 === 50) set.publish(built.levels);
       if (i % 50 === 0) await new Promise((resolve) => setImmediate(resolve));

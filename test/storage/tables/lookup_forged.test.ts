@@ -20,12 +20,12 @@ import {
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { keyName, makeDisk, makeSet, recordOf, writeTable } from './set_lab.ts';
-import { must } from './table_kit.ts';
+import { unwrap } from './table_kit.ts';
 
-const HEADER = 8;
-const ENTRY = 40;
+const INDEX_HEADER_BYTES = 8;
+const INDEX_ENTRY_BYTES = 40;
 
-interface Forged {
+interface ForgedTable {
   readonly file: Uint8Array;
   readonly footer: TableFooter;
   /** A writable view of the index section. */
@@ -34,11 +34,11 @@ interface Forged {
 }
 
 /** Recomputes the checksums after a change. */
-function reseal({ file, footer, index, count }: Forged, blocks: boolean): Uint8Array {
+function fixChecksums({ file, footer, index, count }: ForgedTable, blocks: boolean): Uint8Array {
   const section = (at: number, length: number): Uint8Array => file.subarray(at, at + length);
   if (blocks) {
     for (let block = 0; block < count; block++) {
-      const at = HEADER + block * ENTRY;
+      const at = INDEX_HEADER_BYTES + block * INDEX_ENTRY_BYTES;
       const offset = index.getUint32(at + 8, true);
       const end = offset + index.getUint32(at + 12, true) - 4;
       const crc = crc32(file.subarray(offset, end));
@@ -63,14 +63,14 @@ async function makeTable(compression: 'none' | 'lz4') {
   const info = await writeTable(disk, 'tables', 1, records, { compression, blockSizeBytes: 512 });
   const original = await disk.readFile(tablePath('tables', 1));
   /** Applies `change` to the file, reads every record and returns the problems found. */
-  const problemsOf = async (change: (forged: Forged) => void, blocks = false, cacheBytes = 0) => {
+  const problemsOf = async (change: (forged: ForgedTable) => void, blocks = false, cacheBytes = 0) => {
     const file = new Uint8Array(original);
-    const footer = must(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
+    const footer = unwrap(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
     const index = new DataView(file.buffer, footer.indexOffset, footer.indexLength);
     const forged = { file, footer, index, count: info.blockCount };
     change(forged);
     const target = await disk.open(tablePath('tables', 1), 'open');
-    target.writeSync([reseal(forged, blocks)], 0);
+    target.writeSync([fixChecksums(forged, blocks)], 0);
     await target.close();
     const set = makeSet(disk, { cacheBytes });
     const problems: string[] = [];
@@ -97,9 +97,9 @@ async function makeTable(compression: 'none' | 'lz4') {
   return { info, problemsOf };
 }
 
-async function refused(
+async function assertRejected(
   problemsOf: Awaited<ReturnType<typeof makeTable>>['problemsOf'],
-  change: (forged: Forged) => void,
+  change: (forged: ForgedTable) => void,
   why: RegExp,
 ): Promise<void> {
   const { opened, problems } = await problemsOf(change);
@@ -108,7 +108,7 @@ async function refused(
 }
 
 function entryAt(block: number): number {
-  return HEADER + block * ENTRY;
+  return INDEX_HEADER_BYTES + block * INDEX_ENTRY_BYTES;
 }
 
 test('an index that does not hold together does not open', async () => {
@@ -116,10 +116,10 @@ test('an index that does not hold together does not open', async () => {
   const { opened, problems } = await problemsOf(() => {});
   assert.is(opened, true);
   assert.equal(problems, [], 'sealing alone changes nothing');
-  const set32 = (at: number, change: (value: number) => number) => (forged: Forged) =>
+  const set32 = (at: number, change: (value: number) => number) => (forged: ForgedTable) =>
     forged.index.setUint32(at, change(forged.index.getUint32(at, true)) >>> 0, true);
   const last = info.blockCount - 1;
-  const checks: [(forged: Forged) => void, RegExp][] = [
+  const checks: [(forged: ForgedTable) => void, RegExp][] = [
     [set32(0, (count) => count + 1), /another length/],
     [set32(4, (length) => length + 1), /another length/],
     [set32(entryAt(1), (keyOffset) => keyOffset + 1), /keys of the index do not follow/],
@@ -140,9 +140,9 @@ test('an index that does not hold together does not open', async () => {
     [(forged) => forged.index.setUint8(entryAt(info.blockCount), 0xff), /out of order/],
     [(forged) => forged.index.setUint8(entryAt(info.blockCount), 0), /out of order/],
   ];
-  for (const [change, why] of checks) await refused(problemsOf, change, why);
+  for (const [change, why] of checks) await assertRejected(problemsOf, change, why);
   // Make the last separator smaller than the largest key.
-  await refused(
+  await assertRejected(
     problemsOf,
     ({ index, footer }) => {
       const at = footer.indexLength - 5;
@@ -154,7 +154,7 @@ test('an index that does not hold together does not open', async () => {
 
 test('sections of another table are not taken for this one', async () => {
   const { problemsOf } = await makeTable('none');
-  await refused(
+  await assertRejected(
     problemsOf,
     ({ file, footer }) => {
       // Make the filter declare the wrong block count.

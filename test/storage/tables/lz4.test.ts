@@ -12,15 +12,15 @@ const MIB = 1024 * 1024;
 const memory = createWasmMemory(32 * MIB, 32 * MIB);
 const builds = { debug: instantiateWasm(memory, 'debug'), release: instantiateWasm(memory, 'release') };
 const u8 = new Uint8Array(memory.buffer);
-const TABLE = 8192;
-const SOURCE = MIB + 3;
-const TARGET = 11 * MIB + 5;
-const BACK = 21 * MIB + 1;
+const HASH_TABLE_ADDRESS = 8192;
+const SOURCE_ADDRESS = MIB + 3;
+const TARGET_ADDRESS = 11 * MIB + 5;
+const DECOMPRESSED_ADDRESS = 21 * MIB + 1;
 const GUARD = 0xa7;
 const GUARD_BYTES = 64;
 
 /** Runs `work` and asserts that the guard bytes around the region are unchanged. */
-function guarded<T>(start: number, length: number, work: () => T): T {
+function withGuardBytes<T>(start: number, length: number, work: () => T): T {
   u8.fill(GUARD, start - GUARD_BYTES, start);
   u8.fill(GUARD, start + length, start + length + GUARD_BYTES);
   const result = work();
@@ -32,29 +32,31 @@ function guarded<T>(start: number, length: number, work: () => T): T {
 }
 
 function compress(build: 'debug' | 'release', bytes: Uint8Array, capacity: number): Uint8Array | undefined {
-  u8.set(bytes, SOURCE);
-  const length = guarded(TARGET, capacity, () =>
-    builds[build].lz4Compress(SOURCE, bytes.length, TARGET, capacity, TABLE),
+  u8.set(bytes, SOURCE_ADDRESS);
+  const length = withGuardBytes(TARGET_ADDRESS, capacity, () =>
+    builds[build].lz4Compress(SOURCE_ADDRESS, bytes.length, TARGET_ADDRESS, capacity, HASH_TABLE_ADDRESS),
   );
   assert.ok(length <= capacity);
-  return length === 0 ? undefined : new Uint8Array(u8.subarray(TARGET, TARGET + length));
+  return length === 0 ? undefined : new Uint8Array(u8.subarray(TARGET_ADDRESS, TARGET_ADDRESS + length));
 }
 
 function decompress(build: 'debug' | 'release', bytes: Uint8Array, capacity: number): Uint8Array | undefined {
-  u8.set(bytes, TARGET);
-  const length = guarded(BACK, capacity, () =>
-    builds[build].lz4Decompress(TARGET, bytes.length, BACK, capacity),
+  u8.set(bytes, TARGET_ADDRESS);
+  const length = withGuardBytes(DECOMPRESSED_ADDRESS, capacity, () =>
+    builds[build].lz4Decompress(TARGET_ADDRESS, bytes.length, DECOMPRESSED_ADDRESS, capacity),
   );
   assert.ok(length <= capacity);
-  return length < 0 ? undefined : new Uint8Array(u8.subarray(BACK, BACK + length));
+  return length < 0
+    ? undefined
+    : new Uint8Array(u8.subarray(DECOMPRESSED_ADDRESS, DECOMPRESSED_ADDRESS + length));
 }
 
 /** Returns the worst-case compressed size. */
-const bound = (length: number): number => length + Math.ceil(length / 255) + 16;
+const compressBound = (length: number): number => length + Math.ceil(length / 255) + 16;
 
 function roundTrip(bytes: Uint8Array): number {
   for (const build of ['debug', 'release'] as const) {
-    const packed = compress(build, bytes, bound(bytes.length));
+    const packed = compress(build, bytes, compressBound(bytes.length));
     assert.ok(packed !== undefined);
     const back = decompress(build, packed, bytes.length);
     assert.ok(back !== undefined && Buffer.compare(back, bytes) === 0);
@@ -62,7 +64,7 @@ function roundTrip(bytes: Uint8Array): number {
     assert.is(compress(build, bytes, packed.length - 1), undefined);
     if (bytes.length > 0) assert.is(decompress(build, packed, bytes.length - 1), undefined);
   }
-  return compress('release', bytes, bound(bytes.length))!.length;
+  return compress('release', bytes, compressBound(bytes.length))!.length;
 }
 
 /** Generates a mix of near and distant repeats, runs of one byte and random bytes. */
@@ -108,7 +110,7 @@ test('text shrinks, noise does not grow beyond the bound, and 8 MiB work', () =>
   const random = seeded(2);
   const large = new Uint8Array(8 * MIB);
   for (let i = 0; i < large.length; i++) large[i] = i % 3000 < 1500 ? Math.floor(random() * 256) : 5;
-  const packed = compress('release', large, bound(large.length))!;
+  const packed = compress('release', large, compressBound(large.length))!;
   assert.ok(packed.length < large.length * 0.6);
   assert.is(Buffer.compare(decompress('release', packed, large.length)!, large), 0);
 });
@@ -153,7 +155,7 @@ test('no bytes make the decompressor leave its bounds', () => {
 test('flipped bits give other bytes or a refusal, never more', () => {
   const random = seeded(3);
   const bytes = Buffer.from('some words that come again, some words that come again and again. '.repeat(20));
-  const packed = compress('release', bytes, bound(bytes.length))!;
+  const packed = compress('release', bytes, compressBound(bytes.length))!;
   for (let round = 0; round < 2000; round++) {
     const changed = new Uint8Array(packed);
     changed[Math.floor(random() * changed.length)]! ^= 1 << Math.floor(random() * 8);

@@ -21,7 +21,7 @@ import {
 import { bytes as bytesOf } from '../../bytes.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { placed } from './placed_tables.ts';
+import { placedTable } from './placed_tables.ts';
 
 function levelsOf(lists: PlacedTable[][], flushSequence = 5): Levels {
   return Levels.of(
@@ -43,19 +43,23 @@ function manifestOf(lists: PlacedTable[][], changes: Partial<Manifest> = {}): Ma
 
 const SAMPLE = manifestOf([
   [
-    placed('b', 'x', { flushSequence: 5, fileNumber: 50 }),
-    placed('a', 'c', { flushSequence: 4, fileNumber: 40 }),
+    placedTable('b', 'x', { flushSequence: 5, fileNumber: 50 }),
+    placedTable('a', 'c', { flushSequence: 4, fileNumber: 40 }),
   ],
   [],
   [
-    placed('a', 'f', {
+    placedTable('a', 'f', {
       flushSequence: 3,
       fileNumber: 30,
       cleanedRevision: 12,
       tombstoneCount: 4,
       keyCount: 60,
     }),
-    placed('g', 'z'.repeat(300), { flushSequence: 2, fileNumber: 999_999, largestRevision: 2 ** 53 - 1 }),
+    placedTable('g', 'z'.repeat(300), {
+      flushSequence: 2,
+      fileNumber: 999_999,
+      largestRevision: 2 ** 53 - 1,
+    }),
   ],
 ]);
 
@@ -73,7 +77,7 @@ function problemOf(run: () => unknown): string {
 }
 
 /** Returns the encoded sample manifest with `change` applied and a valid checksum. */
-function forged(change: (view: DataView, bytes: Uint8Array) => void): Uint8Array {
+function forgeManifest(change: (view: DataView, bytes: Uint8Array) => void): Uint8Array {
   const bytes = encodeManifest(SAMPLE);
   const view = new DataView(bytes.buffer);
   change(view, bytes);
@@ -116,7 +120,7 @@ test('property: any tables come back', () => {
       const lists: PlacedTable[][] = Array.from({ length: LEVEL_COUNT }, () => []);
       facts.forEach(({ records, a, b, level }, i) => {
         lists[level]!.push(
-          placed(`${String(i).padStart(3, '0')}a`, `${String(i).padStart(3, '0')}b`, {
+          placedTable(`${String(i).padStart(3, '0')}a`, `${String(i).padStart(3, '0')}b`, {
             recordCount: records,
             keyCount: 1 + (a % records),
             tombstoneCount: b % (records + 1),
@@ -193,7 +197,7 @@ test('no number is believed, even under a right checksum', () => {
   ];
   for (const [what, change, problem] of wrong)
     assert.match(
-      problemOf(() => decodeManifest(forged(change), 'FILE')),
+      problemOf(() => decodeManifest(forgeManifest(change), 'FILE')),
       problem,
       what,
     );
@@ -208,21 +212,21 @@ test('a manifest of a later release is told from a damaged one', () => {
     }
     return 'read';
   };
-  assert.is(codeOf(forged((view) => view.setUint16(8, 2, true))), 'UNSUPPORTED_VERSION');
-  assert.is(codeOf(forged((view) => view.setUint16(8, 0, true))), 'CORRUPT');
-  const elsewhere = forged((view) => view.setUint16(8, 2, true));
+  assert.is(codeOf(forgeManifest((view) => view.setUint16(8, 2, true))), 'UNSUPPORTED_VERSION');
+  assert.is(codeOf(forgeManifest((view) => view.setUint16(8, 0, true))), 'CORRUPT');
+  const elsewhere = forgeManifest((view) => view.setUint16(8, 2, true));
   elsewhere[elsewhere.length - 1]! ^= 1;
   assert.is(codeOf(elsewhere), 'UNSUPPORTED_VERSION', 'its checksum may lie elsewhere');
-  const overwritten = forged((view) => view.setUint16(8, 22_017, true));
+  const overwritten = forgeManifest((view) => view.setUint16(8, 22_017, true));
   overwritten[40]! ^= 1;
   assert.is(codeOf(overwritten), 'CORRUPT', 'no release is that far ahead');
-  const flipped = forged(() => undefined);
+  const flipped = forgeManifest(() => undefined);
   flipped[8]! ^= 3;
   assert.is(codeOf(flipped), 'CORRUPT', 'all but the version is that of today');
 });
 
 test('what could not be read back is not written', () => {
-  const wrong = manifestOf([[placed('a', 'b', { keyCount: 101, fileNumber: 5 })]]);
+  const wrong = manifestOf([[placedTable('a', 'b', { keyCount: 101, fileNumber: 5 })]]);
   assert.throws(
     () => encodeManifest(wrong),
     (error: unknown) => error instanceof KvError && error.code === 'INTERNAL',
@@ -238,7 +242,7 @@ async function diskWith(manifest: Manifest): Promise<MemoryDisk> {
 }
 
 test('a crash at any operation of a replacement leaves the old or the new manifest, whole', async () => {
-  const next = manifestOf([[placed('q', 'r', { fileNumber: 77, flushSequence: 5 })]], { sequence: 4 });
+  const next = manifestOf([[placedTable('q', 'r', { fileNumber: 77, flushSequence: 5 })]], { sequence: 4 });
   for (const rule of LOSS_RULES) {
     let operations = 0;
     for (let operation = 1; operations === 0; operation++) {

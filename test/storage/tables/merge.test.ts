@@ -8,11 +8,11 @@ import { MergeMemory, MergeMemoryPool } from '../../../src/storage/tables/merge/
 import { runsOf } from '../../../src/storage/tables/merge/pinned_runs.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { plainRecord, showAll } from '../record_model.ts';
-import { compacted, MergeLab, randomHistory } from './merge_lab.ts';
+import { formatRecords, plainRecord } from '../record_model.ts';
+import { MergeLab, randomHistory, referenceCompact } from './merge_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
-const MANY = 0x7fffffff;
+const NO_LIMIT = 0x7fffffff;
 
 function boundsOf(some: Partial<MergeBounds>): MergeBounds {
   return {
@@ -75,7 +75,7 @@ test('every consumer agrees with a plain model, window by window, full region by
     });
     const sources = await sourcesOf(lab, runs, 1 + Math.floor(random() * 60));
     const revision = round % 2 === 0 ? NEWEST : Math.floor(random() * model.revision);
-    const limit = [MANY, 1, 3, 50][round % 4]!;
+    const limit = [NO_LIMIT, 1, 3, 50][round % 4]!;
     const regionBytes = [300, 5000][round % 2]!;
     const windowBytes = [1, 700, 100_000][round % 3]!;
     const { exports } = memory;
@@ -88,9 +88,9 @@ test('every consumer agrees with a plain model, window by window, full region by
       if (random() < 0.3) await cursor.prefetch();
       const records = await gatherAll(cursor, consumer, limit, regionBytes);
       cursor.close();
-      return showAll(records);
+      return formatRecords(records);
     };
-    const everything = { start: new Uint8Array(0), end: undefined, limit: MANY, maxBytes: NEWEST };
+    const everything = { start: new Uint8Array(0), end: undefined, limit: NO_LIMIT, maxBytes: NEWEST };
     for (const reverse of [false, true])
       for (const tombstones of [false, true])
         for (const keysOnly of [false, true]) {
@@ -99,18 +99,26 @@ test('every consumer agrees with a plain model, window by window, full region by
           const actual = await run({ reverse }, (most, bytes) =>
             consume(revision, tombstones ? 1 : 0, keysOnly ? 1 : 0, most, bytes),
           );
-          assert.equal(actual, showAll(expected), `round ${round} ${reverse} ${tombstones} ${keysOnly}`);
+          assert.equal(
+            actual,
+            formatRecords(expected),
+            `round ${round} ${reverse} ${tombstones} ${keysOnly}`,
+          );
         }
     const from = Math.floor(random() * model.revision);
     const all = await run({}, (most, bytes) => exports.collectVersions(0, NEWEST, most, bytes));
-    assert.equal(all, showAll(model.records), `round ${round} versions`);
+    assert.equal(all, formatRecords(model.records), `round ${round} versions`);
     const some = await run({ smallestRevision: from, largestRevision: from + 50 }, (most, bytes) =>
       exports.collectVersions(from, from + 50, most, bytes),
     );
     const wanted = model.records.filter((one) => one.modRevision >= from && one.modRevision <= from + 50);
-    assert.equal(some, showAll(wanted), `round ${round} some versions`);
+    assert.equal(some, formatRecords(wanted), `round ${round} some versions`);
     const retained = await run({}, (most, bytes) => exports.collectRetained(from, most, bytes));
-    assert.equal(retained, showAll(compacted(model.records, from, () => true)), `round ${round} retained`);
+    assert.equal(
+      retained,
+      formatRecords(referenceCompact(model.records, from, () => true)),
+      `round ${round} retained`,
+    );
   }
 });
 
@@ -121,7 +129,7 @@ test('a merge of nothing is at its end', async () => {
     await gatherAll(
       cursor,
       (limit, bytes) => memory.exports.collectNewest(NEWEST, 1, 0, limit, bytes),
-      MANY,
+      NO_LIMIT,
       1000,
     ),
     [],
@@ -152,7 +160,7 @@ test('records that come out of order are damage, not output', async () => {
   for (const [reverse, run, consumer] of cases) {
     memory.reset();
     const cursor = new MergeCursor(memory, [run], boundsOf({ reverse }), (input) => input.fillSync());
-    const outcome = await gatherAll(cursor, consumer, MANY, 1000).then(
+    const outcome = await gatherAll(cursor, consumer, NO_LIMIT, 1000).then(
       () => 'nothing',
       (error: Error) => error.message,
     );

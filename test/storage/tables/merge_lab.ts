@@ -131,7 +131,7 @@ export class MergeLab implements ScanTables {
   }
 
   /** Flips one bit in a table file. */
-  async flip(info: TableInfo, offset: number): Promise<void> {
+  async flipBit(info: TableInfo, offset: number): Promise<void> {
     const file = await this.disk.open(tablePath(DIRECTORY, info.fileNumber), 'open');
     const byte = new Uint8Array(1);
     file.readSync(byte, offset);
@@ -176,7 +176,7 @@ export function randomHistory(random: () => number, shape: HistoryShape): Histor
 }
 
 /** Reference implementation of compaction: takes sorted records and returns those that survive. */
-export function compacted(
+export function referenceCompact(
   records: readonly StoredRecord[],
   compactRevision: number,
   mayDropTombstone: (key: Uint8Array) => boolean,

@@ -22,7 +22,7 @@ export const OPTIONS: CompactionOptions = {
 };
 
 /** Asserts that a compaction preserves the invariants that `Levels` cannot check itself. */
-export function assertSound(levels: Levels, compaction: Compaction): void {
+export function assertValidCompaction(levels: Levels, compaction: Compaction): void {
   const tables = compaction.kind === 'move' ? compaction.tables : compaction.inputs.flat();
   const chosen = new Set(tables);
   for (const table of tables) {
@@ -52,13 +52,13 @@ export interface Cell {
 }
 
 /** A simulated store whose tables are lists of cells. Its merges follow the rules of merge_job.ts. */
-export class PaperStore {
+export class SimulatedStore {
   levels = Levels.empty;
   revision = 0;
   compactRevision = 0;
   written = 0;
   /** Peak disk usage since the test last reset this field. */
-  mostBytes = 0;
+  peakBytes = 0;
   readonly cells = new Map<number, Cell[]>();
 
   #table(cells: Cell[]): TableInfo {
@@ -113,7 +113,7 @@ export class PaperStore {
     if (part.length > 0) outputs.push(this.#table(part));
     const outputBytes = outputs.reduce((sum, info) => sum + info.fileBytes, 0);
     this.written += outputBytes;
-    this.mostBytes = Math.max(this.mostBytes, bytesOfTables(this.levels.all()) + outputBytes);
+    this.peakBytes = Math.max(this.peakBytes, bytesOfTables(this.levels.all()) + outputBytes);
     const flushSequence = Math.max(...inputs.map((table) => table.flushSequence));
     const added = outputs.map((info) => ({ info, flushSequence, cleanedRevision: this.compactRevision }));
     this.levels = this.levels.withChange({ removed: inputs, added, level: compaction.level });
@@ -123,13 +123,13 @@ export class PaperStore {
    * Compacts until the picker or `part` returns undefined. `part` may shrink each picked compaction. Returns
    * the number of steps.
    */
-  settle(part: (next: Compaction) => Compaction | undefined = (next) => next): number {
+  compactUntilIdle(part: (next: Compaction) => Compaction | undefined = (next) => next): number {
     for (let steps = 0; ; steps++) {
       const picked = pickCompaction(this.levels, this.compactRevision, OPTIONS);
       const next = picked === undefined ? undefined : part(picked);
       if (next === undefined) return steps;
       assert.ok(steps < 3_000, 'it must end');
-      assertSound(this.levels, next);
+      assertValidCompaction(this.levels, next);
       this.apply(next);
     }
   }
@@ -138,7 +138,7 @@ export class PaperStore {
    * Flushes random puts and deletes over `keys` keys and records them in `model`. Sometimes also moves the
    * compact revision.
    */
-  flushSome(random: () => number, keys: number, model: Map<number, number>): void {
+  flushRandom(random: () => number, keys: number, model: Map<number, number>): void {
     const cells: Cell[] = [];
     for (let i = 0; i < 80; i++) {
       const key = Math.floor(random() * keys);

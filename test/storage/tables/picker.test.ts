@@ -22,8 +22,8 @@ import {
 } from '../../../src/storage/tables/format/levels.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { type Cell, OPTIONS, PaperStore } from './paper_store.ts';
-import { placed, tableInfo } from './placed_tables.ts';
+import { type Cell, OPTIONS, SimulatedStore } from './paper_store.ts';
+import { placedTable, tableInfo } from './placed_tables.ts';
 
 function levelsOf(lists: PlacedTable[][], flushSequence = 100): Levels {
   return Levels.of(
@@ -36,31 +36,31 @@ function pick(levels: Levels, compactRevision = 0, damaged?: ReadonlySet<number>
   return pickCompaction(levels, compactRevision, OPTIONS, damaged);
 }
 
-function mergeOf(compaction: Compaction | undefined): Merge {
+function expectMerge(compaction: Compaction | undefined): Merge {
   assert.is(compaction?.kind, 'merge');
   if (compaction?.kind !== 'merge') throw new Error('not a merge');
   return compaction;
 }
 
 /** Returns disjoint tables with the key ranges `000a-000b`, `001a-001b` and so on. */
-function row(count: number, from = 0, bytes = 1_000): PlacedTable[] {
+function disjointTables(count: number, from = 0, bytes = 1_000): PlacedTable[] {
   const name = (at: number): string => String(at).padStart(3, '0');
   return Array.from({ length: count }, (_, i) =>
-    placed(`${name(from + i)}a`, `${name(from + i)}b`, { fileBytes: bytes }),
+    placedTable(`${name(from + i)}a`, `${name(from + i)}b`, { fileBytes: bytes }),
   );
 }
 
 test('nothing is picked while everything is in order', () => {
   assert.is(pick(Levels.empty), undefined);
-  const three = [3, 2, 1].map((flushSequence) => placed('a', 'z', { flushSequence }));
-  assert.is(pick(levelsOf([three, [placed('a', 'z')]])), undefined);
+  const three = [3, 2, 1].map((flushSequence) => placedTable('a', 'z', { flushSequence }));
+  assert.is(pick(levelsOf([three, [placedTable('a', 'z')]])), undefined);
 });
 
 test('level 0 is due at four runs: all that overlaps goes together, with what lies below', () => {
-  const runs = [4, 3, 2, 1].map((flushSequence) => placed('c', 'p', { flushSequence }));
-  const below = [placed('a', 'b'), placed('d', 'e'), placed('p', 'q'), placed('r', 's')];
-  const deeper = [placed('a', 'm'), placed('o', 'z')];
-  const merge = mergeOf(pick(levelsOf([runs, below, deeper])));
+  const runs = [4, 3, 2, 1].map((flushSequence) => placedTable('c', 'p', { flushSequence }));
+  const below = [placedTable('a', 'b'), placedTable('d', 'e'), placedTable('p', 'q'), placedTable('r', 's')];
+  const deeper = [placedTable('a', 'm'), placedTable('o', 'z')];
+  const merge = expectMerge(pick(levelsOf([runs, below, deeper])));
   assert.is(merge.reason, 'runs');
   assert.is(merge.level, 1);
   assert.equal(merge.inputs, [...runs.map((table) => [table]), [below[1], below[2]]]);
@@ -72,12 +72,12 @@ test('level 0 is due at four runs: all that overlaps goes together, with what li
 });
 
 test('the tables of a flush are one run, and tables hang together through others', () => {
-  const wide = [placed('a', 'd', { flushSequence: 4 }), placed('f', 'k', { flushSequence: 4 })];
-  const bridge = placed('c', 'g', { flushSequence: 3 });
-  const low = placed('j', 'n', { flushSequence: 2 });
-  const apart = placed('x', 'z', { flushSequence: 1, tombstoneCount: 80 });
-  const under = [placed('m', 'p'), placed('w', 'y')];
-  const merge = mergeOf(pick(levelsOf([[...wide, bridge, low, apart], under])));
+  const wide = [placedTable('a', 'd', { flushSequence: 4 }), placedTable('f', 'k', { flushSequence: 4 })];
+  const bridge = placedTable('c', 'g', { flushSequence: 3 });
+  const low = placedTable('j', 'n', { flushSequence: 2 });
+  const apart = placedTable('x', 'z', { flushSequence: 1, tombstoneCount: 80 });
+  const under = [placedTable('m', 'p'), placedTable('w', 'y')];
+  const merge = expectMerge(pick(levelsOf([[...wide, bridge, low, apart], under])));
   assert.equal(merge.inputs, [wide, [bridge], [low], [under[0]!]]);
 });
 
@@ -103,33 +103,33 @@ test('a load in key order is never rewritten', () => {
 
 test('a table that would lie over too much two levels down is rewritten in pieces instead of moved', () => {
   const sparse = [4, 3, 2, 1].map((flushSequence) =>
-    placed(
+    placedTable(
       flushSequence === 4 ? '000' : `9${flushSequence}`,
       flushSequence === 4 ? '040' : `9${flushSequence}z`,
       { flushSequence },
     ),
   );
-  const level2 = row(40);
+  const level2 = disjointTables(40);
   const first = pick(levelsOf([sparse, [], level2]));
   assert.is(first?.kind, 'move');
   assert.equal(first?.kind === 'move' && first.tables.includes(sparse[0]!), false);
-  const all = [4, 3, 2, 1].map((flushSequence) => placed('000', '040', { flushSequence }));
-  const merge = mergeOf(pick(levelsOf([all, [], level2])));
+  const all = [4, 3, 2, 1].map((flushSequence) => placedTable('000', '040', { flushSequence }));
+  const merge = expectMerge(pick(levelsOf([all, [], level2])));
   assert.is(merge.tableSizeBytes, 1_000, '4 tables over 40: 10 each is fine');
   const small = all.map((table) => ({ ...table, info: { ...table.info, fileBytes: 250 } }));
-  assert.is(mergeOf(pick(levelsOf([small, [], level2]))).tableSizeBytes, 250);
+  assert.is(expectMerge(pick(levelsOf([small, [], level2]))).tableSizeBytes, 250);
 });
 
 test('a level past its target sends down the table with the least below it per byte', () => {
-  const level1 = row(30);
+  const level1 = disjointTables(30);
   const level2 = [
-    placed('000a', '005c'),
-    placed('006a', '009z', { fileBytes: 300 }),
-    placed('010', '100', { fileBytes: 20_000 }),
+    placedTable('000a', '005c'),
+    placedTable('006a', '009z', { fileBytes: 300 }),
+    placedTable('010', '100', { fileBytes: 20_000 }),
   ];
   const levels = levelsOf([[], level1, level2]);
   assert.ok(levelScores(levels, OPTIONS)[1]! > 1);
-  const merge = mergeOf(pick(levels));
+  const merge = expectMerge(pick(levels));
   assert.is(merge.reason, 'size');
   assert.is(merge.level, 2);
   assert.equal(merge.inputs[1], [level2[1]]);
@@ -144,45 +144,45 @@ test('targets follow the data and share the growth', () => {
   assert.is(lastLevelFor(16_000, OPTIONS), 1);
   assert.is(lastLevelFor(16_001, OPTIONS), 2);
   assert.is(lastLevelFor(Number.MAX_SAFE_INTEGER, OPTIONS), 6);
-  const one = levelTargets(levelsOf([[], row(10)]), OPTIONS);
+  const one = levelTargets(levelsOf([[], disjointTables(10)]), OPTIONS);
   assert.is(one[1], Number.POSITIVE_INFINITY);
-  const two = levelTargets(levelsOf([[], row(6), row(30)]), OPTIONS);
+  const two = levelTargets(levelsOf([[], disjointTables(6), disjointTables(30)]), OPTIONS);
   assert.is(Math.round(two[1]!), 12_000, '36 KB over a base of 4 KB: three times the base, twice');
   assert.is(two[2], Number.POSITIVE_INFINITY);
-  const shrunk = levelTargets(levelsOf([[], row(1), [], row(1)]), OPTIONS);
+  const shrunk = levelTargets(levelsOf([[], disjointTables(1), [], disjointTables(1)]), OPTIONS);
   assert.is(shrunk[1], 4_000, 'never below the base');
 });
 
 test('what waits is measured in bytes to rewrite', () => {
   assert.is(pendingCompactionBytes(Levels.empty, OPTIONS), 0);
-  assert.is(pendingCompactionBytes(levelsOf([[], row(10)]), OPTIONS), 0);
-  const runs = [4, 3, 2, 1].map((flushSequence) => placed('a', 'z', { flushSequence }));
-  assert.is(pendingCompactionBytes(levelsOf([runs, [placed('a', 'z')]]), OPTIONS), 5_000);
-  const over = pendingCompactionBytes(levelsOf([[], row(30), row(30)]), OPTIONS);
+  assert.is(pendingCompactionBytes(levelsOf([[], disjointTables(10)]), OPTIONS), 0);
+  const runs = [4, 3, 2, 1].map((flushSequence) => placedTable('a', 'z', { flushSequence }));
+  assert.is(pendingCompactionBytes(levelsOf([runs, [placedTable('a', 'z')]]), OPTIONS), 5_000);
+  const over = pendingCompactionBytes(levelsOf([[], disjointTables(30), disjointTables(30)]), OPTIONS);
   assert.ok(over > 10_000 && over < 60_000, String(over));
 });
 
 test('garbage is estimated from what compaction has newly passed', () => {
   const facts = { recordCount: 100, keyCount: 20, smallestRevision: 1, largestRevision: 1_000 };
-  const table = placed('a', 'b', facts);
+  const table = placedTable('a', 'b', facts);
   assert.is(garbageShare(table, 0, true), 0);
   assert.is(garbageShare(table, 1_000, true), 0.8);
   assert.is(garbageShare(table, 500, true), 0.4);
-  const cleaned = placed('a', 'b', { ...facts, cleanedRevision: 500 });
+  const cleaned = placedTable('a', 'b', { ...facts, cleanedRevision: 500 });
   assert.is(garbageShare(cleaned, 500, true), 0);
   assert.is(garbageShare(cleaned, 750, true), 0.4);
-  assert.is(garbageShare(placed('a', 'b', { ...facts, cleanedRevision: 1_000 }), 5_000, true), 0);
-  const dead = placed('a', 'b', { tombstoneCount: 50, cleanedRevision: 500 });
+  assert.is(garbageShare(placedTable('a', 'b', { ...facts, cleanedRevision: 1_000 }), 5_000, true), 0);
+  const dead = placedTable('a', 'b', { tombstoneCount: 50, cleanedRevision: 500 });
   assert.is(garbageShare(dead, 500, true), 0, 'at the bottom the tombstones up to there went');
   assert.is(garbageShare(dead, 500, false), 0.25, 'above others they are carried down');
   assert.is(garbageShare(dead, 1_000, true), 0.5);
 });
 
 test('tables full of superseded versions are rewritten where they are when nothing lies below', () => {
-  const stale = placed('c', 'd', { keyCount: 10 });
-  const levels = levelsOf([[], [placed('a', 'b'), stale, placed('e', 'f')]]);
+  const stale = placedTable('c', 'd', { keyCount: 10 });
+  const levels = levelsOf([[], [placedTable('a', 'b'), stale, placedTable('e', 'f')]]);
   assert.is(pick(levels), undefined, 'nothing may go yet');
-  const merge = mergeOf(pick(levels, 1_000));
+  const merge = expectMerge(pick(levels, 1_000));
   assert.is(merge.reason, 'garbage');
   assert.is(merge.level, 1);
   assert.equal(merge.inputs, [[stale]]);
@@ -190,61 +190,63 @@ test('tables full of superseded versions are rewritten where they are when nothi
 });
 
 test('tombstones are carried down over what they delete when that pays', () => {
-  const tombs = placed('c', 'd', { tombstoneCount: 100, fileBytes: 100 });
-  const large = placed('c', 'd', { fileBytes: 1_000 });
-  const merge = mergeOf(pick(levelsOf([[], [tombs], [large]]), 1_000));
+  const tombs = placedTable('c', 'd', { tombstoneCount: 100, fileBytes: 100 });
+  const large = placedTable('c', 'd', { fileBytes: 1_000 });
+  const merge = expectMerge(pick(levelsOf([[], [tombs], [large]]), 1_000));
   assert.equal(merge.inputs, [[tombs], [large]]);
   assert.is(merge.level, 2);
-  const vast = placed('a', 'z', { fileBytes: 100_000, recordCount: 10_000, keyCount: 10_000 });
-  const few = placed('c', 'd', { tombstoneCount: 5, recordCount: 5, keyCount: 5, fileBytes: 100 });
+  const vast = placedTable('a', 'z', { fileBytes: 100_000, recordCount: 10_000, keyCount: 10_000 });
+  const few = placedTable('c', 'd', { tombstoneCount: 5, recordCount: 5, keyCount: 5, fileBytes: 100 });
   const wide = { ...OPTIONS, growth: 100 };
   assert.is(
     pickCompaction(levelsOf([[], [few], [vast]]), 1_000, wide),
     undefined,
     'five keys are not worth 100 KB',
   );
-  const fromLevel0 = mergeOf(pick(levelsOf([[placed('c', 'd', { tombstoneCount: 100 })], [large]]), 1_000));
+  const fromLevel0 = expectMerge(
+    pick(levelsOf([[placedTable('c', 'd', { tombstoneCount: 100 })], [large]]), 1_000),
+  );
   assert.is(fromLevel0.reason, 'garbage');
   assert.is(fromLevel0.level, 1);
 });
 
 test('many small neighbours become one table', () => {
-  const small = row(9, 0, 100);
-  const merge = mergeOf(pick(levelsOf([[], [...small, ...row(2, 20)]])));
+  const small = disjointTables(9, 0, 100);
+  const merge = expectMerge(pick(levelsOf([[], [...small, ...disjointTables(2, 20)]])));
   assert.is(merge.reason, 'fragments');
   assert.equal(merge.inputs, [small]);
   assert.is(merge.level, 1);
-  assert.is(pick(levelsOf([[], row(7, 0, 100)])), undefined);
+  assert.is(pick(levelsOf([[], disjointTables(7, 0, 100)])), undefined);
   assert.is(pick(levelsOf([[], small]), 0, new Set([small[4]!.info.fileNumber])), undefined);
 });
 
 test('damaged tables, and what cannot go without them, are left alone', () => {
-  const runs = [4, 3, 2, 1].map((flushSequence) => placed('c', 'p', { flushSequence }));
-  const apart = placed('x', 'z', { flushSequence: 1 });
-  const below = [placed('d', 'e'), placed('y', 'zz')];
+  const runs = [4, 3, 2, 1].map((flushSequence) => placedTable('c', 'p', { flushSequence }));
+  const apart = placedTable('x', 'z', { flushSequence: 1 });
+  const below = [placedTable('d', 'e'), placedTable('y', 'zz')];
   const levels = levelsOf([[...runs, apart], below]);
-  const merge = mergeOf(pick(levels, 0, new Set([below[0]!.info.fileNumber])));
+  const merge = expectMerge(pick(levels, 0, new Set([below[0]!.info.fileNumber])));
   assert.equal(merge.inputs, [[apart], [below[1]]]);
   assert.is(pick(levels, 0, new Set([runs[2]!.info.fileNumber, below[1]!.info.fileNumber])), undefined);
-  const level1 = row(30);
+  const level1 = disjointTables(30);
   const all = new Set(level1.slice(0, 29).map((table) => table.info.fileNumber));
-  const only = pick(levelsOf([[], level1, [placed('000', '999')]]), 0, all);
-  assert.equal(mergeOf(only).inputs[0], [level1[29]]);
+  const only = pick(levelsOf([[], level1, [placedTable('000', '999')]]), 0, all);
+  assert.equal(expectMerge(only).inputs[0], [level1[29]]);
 });
 
 test('property: a store on paper keeps its answers, comes to rest, and drops what it may', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
       const random = seeded(seed);
-      const store = new PaperStore();
+      const store = new SimulatedStore();
       const model = new Map<number, number>();
       for (let flush = 0; flush < 60; flush++) {
-        store.flushSome(random, keys, model);
-        store.settle();
+        store.flushRandom(random, keys, model);
+        store.compactUntilIdle();
         if (flush % 10 === 9) assert.equal([...store.visible()].sort(), [...model].sort());
       }
       store.compactRevision = store.revision;
-      store.settle();
+      store.compactUntilIdle();
       assert.equal([...store.visible()].sort(), [...model].sort());
       const records = store.levels.all().reduce((sum, table) => sum + table.info.recordCount, 0);
       // Allow for obsolete records shadowed by three level 0 flushes and by the levels above the last.
@@ -257,7 +259,7 @@ test('property: a store on paper keeps its answers, comes to rest, and drops wha
 
 test('random overwrites are written about as often as expected', () => {
   const random = seeded(5);
-  const store = new PaperStore();
+  const store = new SimulatedStore();
   let flushed = 0;
   for (let flush = 0; flush < 300; flush++) {
     const cells: Cell[] = [];
@@ -266,7 +268,7 @@ test('random overwrites are written about as often as expected', () => {
     store.flush(cells);
     flushed += 1_000;
     store.compactRevision = store.revision;
-    store.settle();
+    store.compactUntilIdle();
   }
   const amplification = (flushed + store.written) / flushed;
   assert.ok(amplification < 8, `15 KB of data over a base of 4 KB: two levels, m = 2.4; ${amplification}`);
@@ -275,7 +277,7 @@ test('random overwrites are written about as often as expected', () => {
 });
 
 test('deleting everything leaves next to nothing', () => {
-  const store = new PaperStore();
+  const store = new SimulatedStore();
   for (let flush = 0; flush < 40; flush++) {
     store.flush(
       Array.from({ length: 100 }, (_, i) => ({
@@ -284,7 +286,7 @@ test('deleting everything leaves next to nothing', () => {
         dead: false,
       })),
     );
-    store.settle();
+    store.compactUntilIdle();
   }
   for (let flush = 0; flush < 8; flush++) {
     store.flush(
@@ -294,10 +296,10 @@ test('deleting everything leaves next to nothing', () => {
         dead: true,
       })),
     );
-    store.settle();
+    store.compactUntilIdle();
   }
   store.compactRevision = store.revision;
-  store.settle();
+  store.compactUntilIdle();
   assert.is(store.visible().size, 0);
   assert.is(bytesOfTables(store.levels.all()), 0);
 });

@@ -5,13 +5,13 @@ import { bytes } from '../../bytes.ts';
 
 let lastNumber = 0;
 
-export interface PaperTable extends Partial<Omit<TableInfo, 'smallestKey' | 'largestKey'>> {
+export interface TableOverrides extends Partial<Omit<TableInfo, 'smallestKey' | 'largestKey'>> {
   readonly flushSequence?: number;
   readonly cleanedRevision?: number;
 }
 
 /** Returns metadata for a table with the given key range. It has 100 records and 1000 bytes by default. */
-export function tableInfo(smallest: string, largest: string, facts: PaperTable = {}): TableInfo {
+export function tableInfo(smallest: string, largest: string, facts: TableOverrides = {}): TableInfo {
   const { flushSequence: _, cleanedRevision: __, ...info } = facts;
   return {
     fileNumber: ++lastNumber,
@@ -29,7 +29,7 @@ export function tableInfo(smallest: string, largest: string, facts: PaperTable =
   };
 }
 
-export function placed(smallest: string, largest: string, facts: PaperTable = {}): PlacedTable {
+export function placedTable(smallest: string, largest: string, facts: TableOverrides = {}): PlacedTable {
   return {
     info: tableInfo(smallest, largest, facts),
     flushSequence: facts.flushSequence ?? 1,

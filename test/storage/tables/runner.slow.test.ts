@@ -25,7 +25,7 @@ import { WorkerRunner } from '../../../src/storage/tables/jobs/worker_runner.ts'
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { test } from '../../suite.ts';
-import { flushMemtable, keyOf, NEWEST, outcome, records, SMALL, stateAt } from './tree_lab.ts';
+import { flushMemtable, keyOf, NEWEST, outcome, records, SMALL_SETTINGS, stateAt } from './tree_lab.ts';
 
 const OPTIONS = {
   blockSizeBytes: 4096,
@@ -33,7 +33,7 @@ const OPTIONS = {
   compression: 'none',
   tableSizeBytes: 256 * 1024,
 } as const;
-const FREE: MergeControl = { take: () => undefined, cancelled: false };
+const UNTHROTTLED: MergeControl = { take: () => undefined, cancelled: false };
 
 function memtableOf(from: number, to: number, revision: number): Memtable {
   const memtable = new Memtable({ sizeBytes: 1024 * 1024 });
@@ -96,7 +96,7 @@ async function flushAndMerge(runner: JobRunner, directory: string): Promise<void
   );
   assert.is(cancelled, 'CANCELLED');
   const bad = await runner
-    .merge(mergeJob(directory, [[{ ...newer[0]!, fileNumber: 77 }]], 400), FREE)
+    .merge(mergeJob(directory, [[{ ...newer[0]!, fileNumber: 77 }]], 400), UNTHROTTLED)
     .catch((error: unknown) => error);
   assert.ok(bad instanceof DiskError && bad.code === 'NOT_FOUND' && bad.path.includes('77'));
 }
@@ -200,7 +200,7 @@ test('a thread that dies fails its jobs and all later ones', async () => {
       writeFileSync(script, source);
       const runner = new WorkerRunner({ script: pathToFileURL(script) });
       const job = flushJob(directory, memtableOf(0, 10, 1), 1);
-      const results = [runner.flush(job), runner.merge(mergeJob(directory, [], 1), FREE)].map(outcome);
+      const results = [runner.flush(job), runner.merge(mergeJob(directory, [], 1), UNTHROTTLED)].map(outcome);
       assert.equal(await Promise.all(results), ['STORAGE_FAILED', 'STORAGE_FAILED'], name);
       const error = await runner.flush(job).catch((failure: unknown) => failure);
       assert.match(error instanceof Error ? error.message : '', name === 'throws' ? 'struck' : 'code 3');
@@ -218,7 +218,7 @@ test('where no thread can be started, tables are written on this one', async () 
     const [tables] = await Promise.all([runner.flush(flushJob(directory, memtableOf(0, 10, 1), 1))]);
     assert.is(tables[0]?.recordCount, 10);
     // Each job tries to start the worker again.
-    const merged = await runner.merge(mergeJob(directory, [tables], 50), FREE);
+    const merged = await runner.merge(mergeJob(directory, [tables], 50), UNTHROTTLED);
     assert.is(merged[0]?.recordCount, 10);
     await runner.close();
     await new Promise((resolve) => setImmediate(resolve));
@@ -233,7 +233,7 @@ test('a tree whose thread died says so at the next flush, and reads go on', asyn
     const disk = new NodeDisk();
     const path = join(directory, 'tree');
     const open = (runner?: WorkerRunner): Promise<TablesTree> => {
-      const options = { disk, path, ports: realPorts(), settings: SMALL };
+      const options = { disk, path, ports: realPorts(), settings: SMALL_SETTINGS };
       return TablesTree.open(runner === undefined ? options : { ...options, runner });
     };
     let tree = await open();
@@ -259,7 +259,7 @@ test('a real disk, a thread, many flushes and compactions: all there after a res
   await onRealDisk(async (directory) => {
     const disk = new NodeDisk();
     const path = join(directory, 'tree');
-    const settings = { ...SMALL, tableSizeBytes: 64 * 1024, levelBaseBytes: 256 * 1024 };
+    const settings = { ...SMALL_SETTINGS, tableSizeBytes: 64 * 1024, levelBaseBytes: 256 * 1024 };
     const open = (): Promise<TablesTree> =>
       TablesTree.open({ disk, path, ports: realPorts(), settings, runner: new WorkerRunner() });
     let tree = await open();

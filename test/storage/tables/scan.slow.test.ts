@@ -16,14 +16,14 @@ import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
 import { bytes } from '../../bytes.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { plainRecord, randomScan, randomVersions, showAll } from '../record_model.ts';
+import { formatRecords, plainRecord, randomScan, randomVersions } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { type History, type HistoryShape, MergeLab, randomHistory } from './merge_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
-const NOTHING = new Uint8Array(0);
-const ALL: ScanRequest = {
-  start: NOTHING,
+const EMPTY_KEY = new Uint8Array(0);
+const FULL_SCAN: ScanRequest = {
+  start: EMPTY_KEY,
   end: undefined,
   revision: NEWEST,
   reverse: false,
@@ -32,7 +32,7 @@ const ALL: ScanRequest = {
   keysOnly: false,
 };
 const ALL_VERSIONS: VersionsRequest = {
-  start: NOTHING,
+  start: EMPTY_KEY,
   end: undefined,
   after: undefined,
   minRevision: 0,
@@ -65,13 +65,13 @@ async function historyScanner(
   return { ...history, ...(await scannerOver(lab, history.runs, tableRecords)) };
 }
 
-function underWay(scanner: TableScanner): { idle: number; active: number } {
+function scanCounts(scanner: TableScanner): { idle: number; active: number } {
   const { idle, active } = scanner.stats();
   return { idle, active };
 }
 
 /** Randomly marks the tables as cold, so that some pages are read asynchronously. */
-const warmth = (lab: MergeLab, random: () => number): void => {
+const randomizeWarm = (lab: MergeLab, random: () => number): void => {
   lab.warm = random() < 0.6;
 };
 
@@ -92,7 +92,7 @@ async function pagesOf(
   return { pages, records: pages.flatMap((page) => page.records) };
 }
 
-const behindLast = (page: ScanPage, request: ScanRequest): ScanRequest => {
+const nextPageRequest = (page: ScanPage, request: ScanRequest): ScanRequest => {
   const last = page.records.at(-1)!.key;
   return request.reverse ? { ...request, end: last } : { ...request, start: keyAfter(last) };
 };
@@ -107,16 +107,16 @@ test('scans and versions agree with a plain model, warm and cold, with every opt
     const shape = { runs: 1 + (round % 6), writesPerRun: 250, repeats: round % 4 === 0 ? 0.2 : 0 };
     const { model, scanner } = await historyScanner(lab, round, shape, 1 + Math.floor(random() * 100));
     for (let i = 0; i < 60; i++) {
-      warmth(lab, random);
+      randomizeWarm(lab, random);
       const request = { ...randomScan(random, 1, model.revision), tombstones: random() < 0.3 };
       const expected = model.scan(request);
       const page = random() < 0.2 ? scanner.scanNow(request) : await scanner.scan(request);
-      assert.equal(showAll(page.records), showAll(expected.records), JSON.stringify(request));
+      assert.equal(formatRecords(page.records), formatRecords(expected.records), JSON.stringify(request));
       assert.is(page.more, expected.more);
       const versions = randomVersions(random, 1, model.revision);
       const wanted = model.versions(versions);
       const found = await scanner.versions(versions);
-      assert.equal(showAll(found.records), showAll(wanted.records), JSON.stringify(versions));
+      assert.equal(formatRecords(found.records), formatRecords(wanted.records), JSON.stringify(versions));
       assert.is(found.more, wanted.more);
     }
     scanner.close();
@@ -128,7 +128,7 @@ test('pages of any size, one after the other, give the whole, reading each block
   const lab = new MergeLab({ blockSizeBytes: 1024 });
   const shape = { runs: 4, writesPerRun: 2_000, maxValueBytes: 300 };
   const { model, scanner } = await historyScanner(lab, 3, shape, 300);
-  const whole = model.scan(ALL).records;
+  const whole = model.scan(FULL_SCAN).records;
   const options = [
     { limit: 1 },
     { limit: 7 },
@@ -140,17 +140,17 @@ test('pages of any size, one after the other, give the whole, reading each block
   ];
   for (const some of options)
     for (const reverse of [false, true]) {
-      const request = { ...ALL, ...some, reverse };
+      const request = { ...FULL_SCAN, ...some, reverse };
       const before = lab.read.bytes;
-      const { pages, records } = await pagesOf(scanner, request, behindLast);
+      const { pages, records } = await pagesOf(scanner, request, nextPageRequest);
       const expected = model.scan({ ...request, limit: NEWEST, maxBytes: NEWEST }).records;
-      assert.equal(showAll(records), showAll(expected), JSON.stringify(some));
+      assert.equal(formatRecords(records), formatRecords(expected), JSON.stringify(some));
       if (some.limit !== undefined) for (const page of pages) assert.ok(page.records.length <= some.limit);
       assert.ok(
         lab.read.bytes - before <= lab.fileBytes,
         `read ${lab.read.bytes - before} of ${lab.fileBytes}`,
       );
-      assert.equal(underWay(scanner), { idle: 0, active: 0 });
+      assert.equal(scanCounts(scanner), { idle: 0, active: 0 });
     }
   assert.ok(whole.length > 100);
   scanner.close();
@@ -162,15 +162,15 @@ test('a look at the next record between two pages does not make the scan start a
   for (const reverse of [false, true]) {
     const shown: StoredRecord[] = [];
     const before = lab.read.bytes;
-    for (let at: ScanRequest = { ...ALL, reverse, limit: 5 }; ; ) {
+    for (let at: ScanRequest = { ...FULL_SCAN, reverse, limit: 5 }; ; ) {
       const page = await scanner.scan(at);
       shown.push(...page.records);
       if (!page.more) break;
-      at = behindLast(page, at);
+      at = nextPageRequest(page, at);
       await scanner.scan({ ...at, maxBytes: 1 });
       assert.ok(scanner.stats().idle <= 1);
     }
-    assert.equal(showAll(shown), showAll(model.scan({ ...ALL, reverse }).records));
+    assert.equal(formatRecords(shown), formatRecords(model.scan({ ...FULL_SCAN, reverse }).records));
     assert.ok(lab.read.bytes - before < 1.5 * lab.fileBytes);
   }
   scanner.close();
@@ -182,7 +182,7 @@ test('pages that begin within the one before, as the engine asks for them, go on
   const random = seeded(1);
   for (const reverse of [false, true])
     for (let round = 0; round < 5; round++) {
-      const request = { ...ALL, reverse, limit: 2 + Math.floor(random() * 20) };
+      const request = { ...FULL_SCAN, reverse, limit: 2 + Math.floor(random() * 20) };
       const shown: StoredRecord[] = [];
       const before = lab.read.bytes;
       for (let at: ScanRequest = request; ; ) {
@@ -193,9 +193,9 @@ test('pages that begin within the one before, as the engine asks for them, go on
           : page.records;
         shown.push(...used);
         if (!page.more) break;
-        at = behindLast({ records: used, more: true }, at);
+        at = nextPageRequest({ records: used, more: true }, at);
       }
-      assert.equal(showAll(shown), showAll(model.scan({ ...ALL, reverse }).records));
+      assert.equal(formatRecords(shown), formatRecords(model.scan({ ...FULL_SCAN, reverse }).records));
       assert.ok(lab.read.bytes - before <= lab.fileBytes);
     }
   scanner.close();
@@ -217,7 +217,7 @@ test('versions go on after the last one, whatever of a page was used', async () 
       if (!page.more) break;
       request = { ...request, after: used.at(-1)! };
     }
-    assert.equal(showAll(shown), showAll(model.records));
+    assert.equal(formatRecords(shown), formatRecords(model.records));
     assert.ok(lab.read.bytes - before <= lab.fileBytes);
   }
   scanner.close();
@@ -228,8 +228,8 @@ test('versions above a revision are found without reading the blocks below it', 
   const old = Array.from({ length: 2_000 }, (_, i) =>
     plainRecord(`k${i + 10_000}`, i + 1, new Uint8Array(50)),
   );
-  const recent = [plainRecord('k10500', 5_000, NOTHING), plainRecord('k11900', 5_001, NOTHING)];
-  const mixed = [...old.slice(0, 700), plainRecord('k10699z', 5_002, NOTHING), ...old.slice(700)];
+  const recent = [plainRecord('k10500', 5_000, EMPTY_KEY), plainRecord('k11900', 5_001, EMPTY_KEY)];
+  const mixed = [...old.slice(0, 700), plainRecord('k10699z', 5_002, EMPTY_KEY), ...old.slice(700)];
   const { scanner } = await scannerOver(lab, [recent, mixed], 500);
   const page = await scanner.versions({ ...ALL_VERSIONS, minRevision: 5_000 });
   assert.equal(
@@ -245,11 +245,12 @@ test('versions above a revision are found without reading the blocks below it', 
 test('records own their bytes: later pages do not change earlier ones', async () => {
   const lab = new MergeLab();
   const { model, scanner } = await historyScanner(lab, 12, { runs: 2, writesPerRun: 500 });
-  const { records } = await pagesOf(scanner, { ...ALL, limit: 5 }, behindLast);
-  const shown = showAll(records);
-  for (let i = 0; i < 5; i++) await pagesOf(scanner, { ...ALL, limit: 9, reverse: true }, behindLast);
-  assert.equal(showAll(records), shown);
-  assert.equal(shown, showAll(model.scan(ALL).records));
+  const { records } = await pagesOf(scanner, { ...FULL_SCAN, limit: 5 }, nextPageRequest);
+  const shown = formatRecords(records);
+  for (let i = 0; i < 5; i++)
+    await pagesOf(scanner, { ...FULL_SCAN, limit: 9, reverse: true }, nextPageRequest);
+  assert.equal(formatRecords(records), shown);
+  assert.equal(shown, formatRecords(model.scan(FULL_SCAN).records));
   for (const { key } of records) assert.not((key.buffer as ArrayBufferLike) instanceof SharedArrayBuffer);
 });
 
@@ -290,14 +291,18 @@ test('long keys, large values, keys whose versions span many blocks: both ways, 
       .filter((record) => record !== undefined);
     for (const limit of [1, 100]) {
       lab.warm = limit === 1;
-      const forward = await pagesOf(scanner, { ...ALL, revision, limit }, behindLast);
-      assert.equal(showAll(forward.records), showAll(expected), `at ${revision}`);
-      const back = await pagesOf(scanner, { ...ALL, revision, limit, reverse: true }, behindLast);
-      assert.equal(showAll(back.records), showAll(expected.reverse()), `at ${revision}, in reverse`);
+      const forward = await pagesOf(scanner, { ...FULL_SCAN, revision, limit }, nextPageRequest);
+      assert.equal(formatRecords(forward.records), formatRecords(expected), `at ${revision}`);
+      const back = await pagesOf(scanner, { ...FULL_SCAN, revision, limit, reverse: true }, nextPageRequest);
+      assert.equal(
+        formatRecords(back.records),
+        formatRecords(expected.reverse()),
+        `at ${revision}, in reverse`,
+      );
       expected.reverse();
     }
   }
-  const [first] = (await scanner.scan({ ...ALL, limit: 1 })).records;
+  const [first] = (await scanner.scan({ ...FULL_SCAN, limit: 1 })).records;
   assert.is(Buffer.compare(first!.value, largest), 0);
   scanner.close();
   assert.is(lab.pins, 0);
@@ -306,11 +311,11 @@ test('long keys, large values, keys whose versions span many blocks: both ways, 
 test('an empty range and an empty set show nothing', async () => {
   const lab = new MergeLab();
   const { scanner } = await scannerOver(lab, [], 1);
-  assert.equal(await scanner.scan(ALL), { records: [], more: false });
+  assert.equal(await scanner.scan(FULL_SCAN), { records: [], more: false });
   assert.equal(await scanner.versions(ALL_VERSIONS), { records: [], more: false });
   const empty = { start: bytes('b'), end: bytes('b') };
-  assert.equal(await scanner.scan({ ...ALL, ...empty }), { records: [], more: false });
-  assert.equal(scanner.scanNow({ ...ALL, ...empty }), { records: [], more: false });
+  assert.equal(await scanner.scan({ ...FULL_SCAN, ...empty }), { records: [], more: false });
+  assert.equal(scanner.scanNow({ ...FULL_SCAN, ...empty }), { records: [], more: false });
   assert.equal(await scanner.versions({ ...ALL_VERSIONS, ...empty }), { records: [], more: false });
 });
 
@@ -319,13 +324,13 @@ test('a warm set answers at once, a cold one later; long pages make way for othe
   const value = new Uint8Array(1_000);
   const run = Array.from({ length: 6_000 }, (_, i) => plainRecord(`k${i + 10_000}`, i + 1, value));
   const { scanner, ports } = await scannerOver(lab, [run], NEWEST);
-  assert.not(scanner.scan({ ...ALL, limit: 100 }) instanceof Promise);
+  assert.not(scanner.scan({ ...FULL_SCAN, limit: 100 }) instanceof Promise);
   lab.warm = false;
-  assert.instance(scanner.scan({ ...ALL, limit: 100 }), Promise);
-  assert.not(scanner.scanNow({ ...ALL, limit: 6_000 }) instanceof Promise);
+  assert.instance(scanner.scan({ ...FULL_SCAN, limit: 100 }), Promise);
+  assert.not(scanner.scanNow({ ...FULL_SCAN, limit: 6_000 }) instanceof Promise);
   lab.warm = true;
   ports.held = true;
-  const page = scanner.scan(ALL);
+  const page = scanner.scan(FULL_SCAN);
   assert.instance(page, Promise);
   let rests = 0;
   let done = false;
@@ -359,7 +364,7 @@ test('reads that turn out slow go to the thread pool, also while point reads are
       return quick(target, offset);
     },
   });
-  const few = { ...ALL, limit: 2 };
+  const few = { ...FULL_SCAN, limit: 2 };
   assert.not(scanner.scan(few) instanceof Promise);
   const later = scanner.scan({ ...few, reverse: true });
   assert.instance(later, Promise);
@@ -371,7 +376,8 @@ test('reads that turn out slow go to the thread pool, also while point reads are
 test('open scans are few, are dropped after a while and when the tables change', async () => {
   const lab = new MergeLab();
   const { scanner, ports } = await historyScanner(lab, 14, { runs: 2, writesPerRun: 900 });
-  const begin = (start: number) => scanner.scan({ ...ALL, start: bytes(`\u0001key-${start}`), limit: 2 });
+  const begin = (start: number) =>
+    scanner.scan({ ...FULL_SCAN, start: bytes(`\u0001key-${start}`), limit: 2 });
   for (let i = 0; i < 20; i++) await begin(i);
   assert.is(scanner.stats().idle, 8);
   assert.is(lab.pins, 8);
@@ -380,7 +386,7 @@ test('open scans are few, are dropped after a while and when the tables change',
   await ports.advance(1_500);
   assert.is(scanner.stats().idle, 1, 'the older ones went');
   await ports.advance(2_000);
-  assert.equal(underWay(scanner), { idle: 0, active: 0 });
+  assert.equal(scanCounts(scanner), { idle: 0, active: 0 });
   assert.is(lab.pins, 0);
   assert.is(ports.timerCount, 0);
   await begin(0);
@@ -391,7 +397,7 @@ test('open scans are few, are dropped after a while and when the tables change',
   await begin(0);
   scanner.close();
   assert.is(lab.pins, 0);
-  assert.throws(() => scanner.scan(ALL), /closed/);
+  assert.throws(() => scanner.scan(FULL_SCAN), /closed/);
 });
 
 test('scans use memories again, however often the tables change and however many scans run', async () => {
@@ -399,11 +405,11 @@ test('scans use memories again, however often the tables change and however many
   const { scanner } = await historyScanner(lab, 17, { runs: 3, writesPerRun: 300 });
   for (let round = 0; round < 20; round++) {
     lab.warm = round % 2 === 0;
-    const begin = (i: number) => scanner.scan({ ...ALL, start: bytes(`\u0001key-${i}`), limit: 2 });
+    const begin = (i: number) => scanner.scan({ ...FULL_SCAN, start: bytes(`\u0001key-${i}`), limit: 2 });
     await Promise.all(Array.from({ length: 40 }, (_, i) => begin(i)));
     assert.is(scanner.stats().idle, 8);
     scanner.tablesChanged();
-    assert.equal(underWay(scanner), { idle: 0, active: 0 });
+    assert.equal(scanCounts(scanner), { idle: 0, active: 0 });
   }
   // V8 frees dropped WASM memories late, so the scanner must reuse them. Allow 32 for concurrent pages and 8
   // for paused scans.
@@ -416,12 +422,12 @@ test('a page that spans a change of the tables is whole, and its scan does not g
   const lab = new MergeLab({}, { delay: () => new Promise((resolve) => setImmediate(resolve)) });
   const { model, scanner } = await historyScanner(lab, 15, { runs: 3, writesPerRun: 900 });
   lab.warm = false;
-  const page = scanner.scan({ ...ALL, limit: 100 });
+  const page = scanner.scan({ ...FULL_SCAN, limit: 100 });
   scanner.tablesChanged();
   const { records, more } = await page;
-  assert.equal(showAll(records), showAll(model.scan({ ...ALL, limit: 100 }).records));
+  assert.equal(formatRecords(records), formatRecords(model.scan({ ...FULL_SCAN, limit: 100 }).records));
   assert.is(more, true);
-  assert.equal(underWay(scanner), { idle: 0, active: 0 });
+  assert.equal(scanCounts(scanner), { idle: 0, active: 0 });
   assert.is(lab.pins, 0);
 });
 
@@ -429,18 +435,21 @@ test('very many scans at the same time wait their turn; closing ends them', asyn
   const lab = new MergeLab({}, { delay: () => new Promise((resolve) => setImmediate(resolve)) });
   const { model, scanner } = await historyScanner(lab, 16, { runs: 2, writesPerRun: 300 });
   lab.warm = false;
-  const expected = showAll(model.scan(ALL).records);
-  const pages = Array.from({ length: 100 }, () => scanner.scan(ALL));
+  const expected = formatRecords(model.scan(FULL_SCAN).records);
+  const pages = Array.from({ length: 100 }, () => scanner.scan(FULL_SCAN));
   assert.is(scanner.stats().active, 32);
-  assert.not(scanner.scanNow({ ...ALL, limit: 1 }) instanceof Promise, 'one that must answer at once does');
-  for (const page of pages) assert.equal(showAll((await page).records), expected);
-  const late = Array.from({ length: 50 }, () => Promise.resolve(scanner.scan(ALL)));
+  assert.not(
+    scanner.scanNow({ ...FULL_SCAN, limit: 1 }) instanceof Promise,
+    'one that must answer at once does',
+  );
+  for (const page of pages) assert.equal(formatRecords((await page).records), expected);
+  const late = Array.from({ length: 50 }, () => Promise.resolve(scanner.scan(FULL_SCAN)));
   const outcomes = Promise.allSettled(late);
   scanner.close();
   for (const outcome of await outcomes)
     if (outcome.status === 'rejected') assert.match(outcome.reason.message, 'closed');
   assert.ok((await outcomes).some(({ status }) => status === 'rejected'));
-  assert.equal(underWay(scanner), { idle: 0, active: 0 });
+  assert.equal(scanCounts(scanner), { idle: 0, active: 0 });
   assert.is(lab.pins, 0);
 });
 

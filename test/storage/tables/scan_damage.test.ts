@@ -15,12 +15,12 @@ import { TablesSnapshot } from '../../../src/storage/tables/merge/tables_snapsho
 import { thrownBy } from '../../outcomes.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { plainRecord, randomScan, showAll } from '../record_model.ts';
+import { formatRecords, plainRecord, randomScan } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
-import { compacted, DIRECTORY, MergeLab, randomHistory } from './merge_lab.ts';
+import { DIRECTORY, MergeLab, randomHistory, referenceCompact } from './merge_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
-const ALL: ScanRequest = {
+const FULL_SCAN: ScanRequest = {
   start: new Uint8Array(0),
   end: undefined,
   revision: NEWEST,
@@ -44,17 +44,17 @@ test('every byte of every block is guarded', async () => {
   const last = index.count - 1;
   const end = index.offset(last) + index.length(last);
   for (let offset = 0; offset < end; offset += 3) {
-    await lab.flip(info!, offset);
+    await lab.flipBit(info!, offset);
     lab.warm = offset % 2 === 0;
-    const error = await thrownBy(() => scanner.scan({ ...ALL, reverse: offset % 4 < 2 }));
+    const error = await thrownBy(() => scanner.scan({ ...FULL_SCAN, reverse: offset % 4 < 2 }));
     assert.ok(error instanceof KvError && error.code === 'CORRUPT', `offset ${offset}`);
     assert.is(error.details['file'], tablePath(DIRECTORY, info!.fileNumber));
     const at = Number(error.details['offset']);
     assert.ok(at <= offset && offset - at < 300, `${at} for ${offset}`);
-    await lab.flip(info!, offset);
+    await lab.flipBit(info!, offset);
     assert.is(lab.pins, 0);
   }
-  assert.equal(showAll((await scanner.scan(ALL)).records), showAll(run));
+  assert.equal(formatRecords((await scanner.scan(FULL_SCAN)).records), formatRecords(run));
 });
 
 test('a file that ends within a block, and an index that cannot be, are damage', async () => {
@@ -77,7 +77,7 @@ test('a file that ends within a block, and an index that cannot be, are damage',
     const runs = [[{ info: { ...info!, fileBytes }, open: () => ({ file: table.file, index }) }]];
     const tables = { warm: true, pinRuns: () => ({ runs, release: () => undefined }) };
     const scanner = new TableScanner({ tables, ports: new SteppedPorts(), build: 'debug' });
-    const error = await thrownBy(() => scanner.scan(ALL));
+    const error = await thrownBy(() => scanner.scan(FULL_SCAN));
     assert.ok(error instanceof KvError && error.code === 'CORRUPT');
     return String(error.details['problem']);
   };
@@ -125,7 +125,7 @@ test('blocks whose checksum is right but whose bytes are nonsense end a scan, at
         const tables = { warm: true, pinRuns: () => ({ runs, release: () => undefined }) };
         const scanner = new TableScanner({ tables, ports: new SteppedPorts(), build: 'debug' });
         const error = await thrownBy(async () => {
-          const page = await scanner.scan({ ...ALL, reverse: at % 2 === 0 });
+          const page = await scanner.scan({ ...FULL_SCAN, reverse: at % 2 === 0 });
           shown += page.records.length;
         });
         scanner.close();
@@ -153,7 +153,7 @@ test('a snapshot gives what compaction would keep, page by page, while others re
     for (const run of runs) infos.push(await lab.writeRun(run, 200));
     await lab.open(infos);
     const compactRevision = Math.floor(model.revision / 2);
-    const expected = showAll(compacted(model.records, compactRevision, () => true));
+    const expected = formatRecords(referenceCompact(model.records, compactRevision, () => true));
     for (const pageBytes of [0, 1, 700, 50_000, NEWEST]) {
       const snapshot = new TablesSnapshot({
         pinned: lab.pinRuns(),
@@ -170,7 +170,7 @@ test('a snapshot gives what compaction would keep, page by page, while others re
         assert.ok(bytes < Math.max(1, pageBytes));
         records.push(...page);
       }
-      assert.equal(showAll(records), expected);
+      assert.equal(formatRecords(records), expected);
       snapshot.release();
       snapshot.release();
       assert.is(lab.pins, 0);
@@ -193,7 +193,7 @@ test('a snapshot released while a page is read lets go when the page has come; d
   assert.is(lab.pins, 1);
   assert.is((await page).length, 3);
   assert.is(lab.pins, 0);
-  await lab.flip(infos[0]!, 3);
+  await lab.flipBit(infos[0]!, 3);
   const other = new TablesSnapshot({ pinned: lab.pinRuns(), applied, compactRevision: 0, build: 'debug' });
   const failing = Promise.resolve(other.next(1_000));
   other.release();
@@ -227,17 +227,17 @@ test('over a set of tables: the same answers, damage is told to the set, files c
     const request = randomScan(random, 1, model.revision);
     const page = await scanner.scan(request);
     const expected = model.scan(request);
-    assert.equal(showAll(page.records), showAll(expected.records), JSON.stringify(request));
+    assert.equal(formatRecords(page.records), formatRecords(expected.records), JSON.stringify(request));
     assert.is(page.more, expected.more);
   }
   const { cacheMisses } = tables.stats();
   assert.is(cacheMisses, 0, 'scans leave the cache alone');
   const victim = infos[2]![0]!;
-  await lab.flip(victim, 10);
-  const error = await thrownBy(() => scanner.scan(ALL));
+  await lab.flipBit(victim, 10);
+  const error = await thrownBy(() => scanner.scan(FULL_SCAN));
   assert.ok(error instanceof KvError && error.code === 'CORRUPT');
   assert.equal(damages, [`${victim.fileNumber}: the checksum of a block is wrong`]);
-  await scanner.scan({ ...ALL, start: Uint8Array.of(0), end: victim.smallestKey, limit: 1 });
+  await scanner.scan({ ...FULL_SCAN, start: Uint8Array.of(0), end: victim.smallestKey, limit: 1 });
   scanner.close();
   await tables.close();
 });

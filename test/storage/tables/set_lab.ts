@@ -106,7 +106,7 @@ export async function buildLevels(
   for (let run = 0; run < runs; run++) {
     const part = records.slice(run * perRun, (run + 1) * perRun).sort(compareRecords);
     const level = run < shape.deeper.length ? shape.deeper.length - run : 0;
-    const pieces = level === 0 ? [part] : cut(part, shape.deeper[level - 1]!);
+    const pieces = level === 0 ? [part] : splitByKey(part, shape.deeper[level - 1]!);
     for (const piece of pieces) {
       tables.push(await writeTable(disk, directory, fileNumber, piece, shape.options));
       if (level === 0) levels[0]!.unshift(fileNumber);
@@ -119,7 +119,7 @@ export async function buildLevels(
 }
 
 /** Splits sorted records into about `parts` parts, keeping all versions of a key together. */
-function cut(records: StoredRecord[], parts: number): StoredRecord[][] {
+function splitByKey(records: StoredRecord[], parts: number): StoredRecord[][] {
   const pieces: StoredRecord[][] = [];
   const size = Math.ceil(records.length / parts);
   for (let at = 0; at < records.length; ) {
@@ -197,7 +197,7 @@ export class SlowDisk implements Pick<Disk, 'open'> {
   }
 
   /** Returns a complete `Disk` that opens files through this wrapper. */
-  port(): Disk {
+  asDisk(): Disk {
     const disk = this.#disk;
     return {
       open: (path, mode) => this.open(path, mode),
@@ -219,7 +219,7 @@ export class SlowDisk implements Pick<Disk, 'open'> {
     return this.#waiting.length;
   }
 
-  letGo(): void {
+  releaseReads(): void {
     this.held = false;
     for (const go of this.#waiting.splice(0)) go();
   }

@@ -23,7 +23,7 @@ import {
 import { decodeIndex, type IndexView } from '../../../src/storage/tables/format/index_section.ts';
 import { createWasmMemory, instantiateWasm, type WasmExports } from '../../../src/storage/wasm_module.ts';
 
-export function must<T>(decoded: Decoded<T>): T {
+export function unwrap<T>(decoded: Decoded<T>): T {
   if (!decoded.ok) throw new Error(`damaged: ${decoded.problem}`);
   return decoded.value;
 }
@@ -35,7 +35,7 @@ export class BlockDecoder {
   readonly descriptors = 64 * 1024;
   readonly keys = 256 * 1024;
   readonly payload = 1024 * 1024;
-  readonly second = 16 * 1024 * 1024;
+  readonly compressedAddress = 16 * 1024 * 1024;
   readonly u8 = new Uint8Array(this.memory.buffer);
 
   constructor() {
@@ -46,8 +46,13 @@ export class BlockDecoder {
   records(stored: Uint8Array, rawLength: number): StoredRecord[] {
     const body = stored.subarray(0, stored.length - TRAILER_BYTES);
     if (stored[body.length] === STORED_LZ4) {
-      this.u8.set(body.subarray(4), this.second);
-      const length = this.wasm.lz4Decompress(this.second, body.length - 4, this.payload, rawLength);
+      this.u8.set(body.subarray(4), this.compressedAddress);
+      const length = this.wasm.lz4Decompress(
+        this.compressedAddress,
+        body.length - 4,
+        this.payload,
+        rawLength,
+      );
       if (length !== rawLength) throw new Error('a block does not decompress');
     } else {
       this.u8.set(body, this.payload);
@@ -91,11 +96,11 @@ export interface ReadTable {
 
 export async function readTable(disk: Disk, path: string, decoder: BlockDecoder): Promise<ReadTable> {
   const file = await disk.readFile(path);
-  const footer = must(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
+  const footer = unwrap(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
   const section = (at: number, length: number): Uint8Array => file.subarray(at, at + length);
-  const properties = must(decodeProperties(section(footer.propertiesOffset, footer.propertiesLength)));
-  const index = must(decodeIndex(section(footer.indexOffset, footer.indexLength), footer.filterOffset));
-  const filter = must(decodeFilter(section(footer.filterOffset, footer.filterLength)));
+  const properties = unwrap(decodeProperties(section(footer.propertiesOffset, footer.propertiesLength)));
+  const index = unwrap(decodeIndex(section(footer.indexOffset, footer.indexLength), footer.filterOffset));
+  const filter = unwrap(decodeFilter(section(footer.filterOffset, footer.filterLength)));
   const blocks = Array.from({ length: index.count }, (_, block) =>
     decoder.records(section(index.offset(block), index.length(block)), index.rawLength(block)),
   );
@@ -106,7 +111,7 @@ export async function readTable(disk: Disk, path: string, decoder: BlockDecoder)
  * Returns a random edge-case key: short, long with a shared prefix, a prefix of other keys, or made of
  * extreme byte values.
  */
-export function hardKey(random: () => number): Uint8Array {
+export function edgeCaseKey(random: () => number): Uint8Array {
   const number = Math.floor(random() * 1000);
   const kind = Math.floor(random() * 8);
   if (kind === 0) return Uint8Array.of(1, number & 255);
@@ -126,12 +131,12 @@ export interface RecordShape {
 
 /**
  * Returns sorted records with varied field values.
- * REQUIRES: at most 1000 keys, because `hardKey` cannot generate many more.
+ * REQUIRES: at most 1000 keys, because `edgeCaseKey` cannot generate many more.
  */
-export function hardRecords(random: () => number, shape: RecordShape): StoredRecord[] {
+export function edgeCaseRecords(random: () => number, shape: RecordShape): StoredRecord[] {
   const byName = new Map<string, Uint8Array>();
   while (byName.size < shape.keys) {
-    const key = hardKey(random);
+    const key = edgeCaseKey(random);
     byName.set(Buffer.from(key).toString('hex'), key);
   }
   const records: StoredRecord[] = [];

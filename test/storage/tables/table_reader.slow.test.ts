@@ -23,7 +23,7 @@ import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { sleep } from '../../waiting.ts';
 
-const SMALL: Partial<TablesTreeSettings> = {
+const SMALL_SETTINGS: Partial<TablesTreeSettings> = {
   blockSizeBytes: 512,
   tableSizeBytes: 16 * 1024,
   levelBaseBytes: 32 * 1024,
@@ -31,7 +31,7 @@ const SMALL: Partial<TablesTreeSettings> = {
   blockCacheBytes: 32 * 1024,
 };
 
-interface Trial {
+interface Fixture {
   readonly tree: TablesTree;
   readonly directory: string;
   /** Flushes `count` puts and deletes of random keys. Returns the newest revision. */
@@ -40,14 +40,14 @@ interface Trial {
 
 async function withTree(
   settings: Partial<TablesTreeSettings>,
-  run: (trial: Trial) => Promise<void>,
+  run: (trial: Fixture) => Promise<void>,
 ): Promise<void> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-reader-'));
   const tree = await TablesTree.open({
     disk: new NodeDisk(),
     path,
     ports: realPorts(),
-    settings: { ...SMALL, ...settings },
+    settings: { ...SMALL_SETTINGS, ...settings },
   });
   const random = seeded(7);
   let revision = 0;
@@ -74,7 +74,7 @@ function key(i: number): Buffer {
   return Buffer.from(`key ${i * 3}`);
 }
 
-function sameAsTree(tree: TablesTree, reader: TableReader, newest: number): void {
+function assertSameAsTree(tree: TablesTree, reader: TableReader, newest: number): void {
   for (let i = 0; i < 400; i += 3) {
     for (const wanted of [key(i), Buffer.from(`key ${i * 3 + 1}`)]) {
       for (const revision of [newest, Math.floor(newest / 2), Math.floor(newest / 7)]) {
@@ -95,7 +95,7 @@ for (const settings of [{}, { blockCacheBytes: 0 }, { compression: 'lz4', blockC
       for (let round = 0; round < 12; round++) {
         const newest = await flush(300);
         if (round % 2 === 1) await tree.settled();
-        sameAsTree(tree, reader, newest);
+        assertSameAsTree(tree, reader, newest);
       }
       assert.ok(reader.blocksRead > 0);
       assert.is(reader.cacheHits > 0, !('blockCacheBytes' in settings));

@@ -21,10 +21,10 @@ import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { turns } from '../../waiting.ts';
-import { show } from '../record_model.ts';
+import { formatRecord } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { keyName, Model, makeDisk, makeSet, OPTIONS, recordOf, SlowDisk, writeTable } from './set_lab.ts';
-import { must } from './table_kit.ts';
+import { unwrap } from './table_kit.ts';
 
 const KIB = 1024;
 const FILE_1 = tablePath('tables', 1);
@@ -50,7 +50,7 @@ async function codeOf(run: () => unknown): Promise<string> {
 async function coldSet(disk: MemoryDisk, tables: TableInfo[], levels: number[][], cacheBytes = 1024 * KIB) {
   const ports = new SteppedPorts();
   const slow = new SlowDisk(disk, ports);
-  const set = makeSet(slow.port(), { ports, cacheBytes });
+  const set = makeSet(slow.asDisk(), { ports, cacheBytes });
   for (const info of tables) await set.openTable(info);
   set.publish(levels);
   slow.readMs = 20;
@@ -189,12 +189,12 @@ test('closing while an open is on its way closes that file too', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 5, 100));
   const slow = new SlowDisk(disk, new SteppedPorts());
-  const set = makeSet(slow.port());
+  const set = makeSet(slow.asDisk());
   slow.held = true;
   const opening = codeOf(() => set.openTable(a));
   while (slow.waiting === 0) await turns(1);
   const closing = set.close();
-  slow.letGo();
+  slow.releaseReads();
   assert.is(await opening, 'CLOSED');
   await closing;
   assert.is(slow.openFiles, 0);
@@ -213,7 +213,7 @@ test('reads that wait keep their table open, and are answered from the version t
   const closing = set.close();
   await turns(1);
   assert.equal(closed, []);
-  slow.letGo();
+  slow.releaseReads();
   const record = await answer;
   assert.is(record?.modRevision, 100);
   await closing;
@@ -229,7 +229,7 @@ test('reads of one block at one time share one read', async () => {
     const before = slow.reads;
     const keys = [keyName(0), keyName(3), keyName(6)].map((name) => Buffer.from(name));
     const answers = keys.map((key) => set.get(key, 1e9));
-    slow.letGo();
+    slow.releaseReads();
     const records = await Promise.all(answers);
     assert.equal(
       records.map((record) => record?.modRevision),
@@ -263,7 +263,7 @@ test('a failed read is told to everybody who waits, and the next one is tried ag
   const key = Buffer.from(keyName(0));
   const both = [codeOf(() => set.get(key, 1e9)), codeOf(() => set.get(key, 1e9))];
   slow.failures = 1;
-  slow.letGo();
+  slow.releaseReads();
   assert.equal(await Promise.all(both), ['CORRUPT', 'CORRUPT']);
   slow.failures = 1;
   assert.is(await codeOf(() => set.getNow(key, 1e9)), 'CORRUPT');
@@ -273,7 +273,7 @@ test('a failed read is told to everybody who waits, and the next one is tried ag
 });
 
 /** Reads every record, synchronously and asynchronously, and counts wrong results and CORRUPT errors. */
-async function askAll(
+async function checkAllReads(
   set: TableSet,
   records: readonly StoredRecord[],
 ): Promise<{ wrong: number; corrupt: number }> {
@@ -284,7 +284,7 @@ async function askAll(
     for (const revision of [modRevision, 1e9]) {
       try {
         const got = revision === modRevision ? set.getNow(key, revision) : await set.get(key, revision);
-        if (show(got) !== show(model.get(key, revision))) wrong++;
+        if (formatRecord(got) !== formatRecord(model.get(key, revision))) wrong++;
       } catch (error) {
         if (!(error instanceof KvError) || error.code !== 'CORRUPT') throw error;
         corrupt++;
@@ -300,7 +300,7 @@ test('a flipped byte anywhere is found: never a wrong answer', async () => {
     const records = someRecords(0, 60, 100, 30);
     const info = await writeTable(disk, 'tables', 1, records, { compression, blockSizeBytes: 512 });
     const file = await disk.readFile(FILE_1);
-    const footer = must(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
+    const footer = unwrap(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
     const found: TableDamage[] = [];
     const set = makeSet(disk, { cacheBytes: 0 });
     set.onDamage = (damage) => found.push(damage);
@@ -320,7 +320,7 @@ test('a flipped byte anywhere is found: never a wrong answer', async () => {
         found.length = 0;
         disk.damage(FILE_1, offset, 1 << (offset % 8));
         assert.equal(
-          await askAll(set, inBlock),
+          await checkAllReads(set, inBlock),
           { wrong: 0, corrupt: 2 * inBlock.length },
           `offset ${offset}`,
         );
@@ -330,7 +330,7 @@ test('a flipped byte anywhere is found: never a wrong answer', async () => {
         disk.damage(FILE_1, offset, 1 << (offset % 8));
       }
     }
-    const { wrong, corrupt } = await askAll(set, records);
+    const { wrong, corrupt } = await checkAllReads(set, records);
     assert.equal({ wrong, corrupt }, { wrong: 0, corrupt: 0 });
     await set.close();
   }
@@ -390,7 +390,7 @@ test('a stale or misdirected block has a right checksum and is found all the sam
   writer.writeSync([block], index.offset(to));
   const found: TableDamage[] = [];
   set.onDamage = (damage) => found.push(damage);
-  const { wrong, corrupt } = await askAll(set, records);
+  const { wrong, corrupt } = await checkAllReads(set, records);
   assert.is(wrong, 0);
   assert.ok(corrupt > 0);
   assert.match(found[0]!.problem, /not the one that the index names/);
@@ -398,7 +398,7 @@ test('a stale or misdirected block has a right checksum and is found all the sam
   // Truncate the file while it is open.
   await writer.truncate(index.offset(1) + 3);
   found.length = 0;
-  assert.ok((await askAll(set, records)).corrupt > 0);
+  assert.ok((await checkAllReads(set, records)).corrupt > 0);
   assert.ok(found.some(({ problem }) => /ends within a block/.test(problem)));
   await writer.close();
   await set.close();
@@ -419,9 +419,9 @@ test('another thread reads by the same code, in a scratch of its own', async () 
   const read = (record: StoredRecord): string => {
     scratch.stage(record.key);
     assert.is(scratch.lookup(views.publishedVersion(), record.key.length, 1e9), 1);
-    return show(scratch.record(record.key));
+    return formatRecord(scratch.record(record.key));
   };
-  for (const record of records) assert.is(read(record), show(record));
+  for (const record of records) assert.is(read(record), formatRecord(record));
   // Unpublish the tables while the reader still uses the old version, then overwrite free memory as new
   // tables would.
   const old = views.publishedVersion();
@@ -431,7 +431,7 @@ test('another thread reads by the same code, in a scratch of its own', async () 
     set.memory.u8.fill(0xee, set.memory.allocate(4096 * (1 + Math.floor(random() * 20))));
   scratch.stage(records[0]!.key);
   assert.is(scratch.lookup(old, records[0]!.key.length, 1e9), 1);
-  assert.is(show(scratch.record(records[0]!.key)), show(records[0]));
+  assert.is(formatRecord(scratch.record(records[0]!.key)), formatRecord(records[0]));
   views.epochOf(place.reader).leave();
   set.memory.reclaim();
   assert.is(set.memory.retiredBytes, 0);

@@ -11,11 +11,11 @@ import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { showAll } from '../record_model.ts';
+import { formatRecords } from '../record_model.ts';
 import { freshDisk } from '../trees/crash_harness.ts';
-import { allVersions, History, openLab, outcome, PATH, records, stateAt } from './tree_lab.ts';
+import { allVersions, History, openTestTree, outcome, PATH, records, stateAt } from './tree_lab.ts';
 
-async function assertTidy(disk: MemoryDisk, tables: number, what: string): Promise<void> {
+async function assertCleanDirectory(disk: MemoryDisk, tables: number, what: string): Promise<void> {
   assert.equal(await disk.list(PATH), ['MANIFEST', 'tables'], what);
   assert.is((await disk.list(`${PATH}/tables`)).length, tables, `${what}: files`);
   assert.equal((await verifyTree(disk, PATH)).damages, [], what);
@@ -27,12 +27,12 @@ const history = new History(4, 9, 60);
  * Runs the history with a power cut at the given disk operation. Returns the last acknowledged index, or
  * undefined if the history finished first.
  */
-async function cutAt(disk: MemoryDisk, operation: number): Promise<number | undefined> {
+async function runUntilCrash(disk: MemoryDisk, operation: number): Promise<number | undefined> {
   let acknowledged = 0;
   disk.crashAt(operation);
   const result = await outcome(
     (async () => {
-      const tree = await openLab({ disk });
+      const tree = await openTestTree({ disk });
       try {
         await history.run(tree, (index) => {
           acknowledged = index;
@@ -54,18 +54,18 @@ test('a power cut anywhere in flushes and compactions', async () => {
     const rule = LOSS_RULES[operation % LOSS_RULES.length]!;
     const what = `operation ${operation}, rule ${rule}`;
     const disk = await freshDisk();
-    const acknowledged = await cutAt(disk, operation);
+    const acknowledged = await runUntilCrash(disk, operation);
     if (acknowledged === undefined) break;
     cuts++;
     disk.crash(rule, seeded(operation));
-    const tree = await openLab({ disk });
+    const tree = await openTestTree({ disk });
     const index = tree.durable?.index ?? 0;
     assert.ok(index === acknowledged || index === acknowledged + 1, `${what}: ${index} of ${acknowledged}`);
     if (index > 0) assert.equal(tree.durable, stateAt(index), what);
     const compacted = history.compactions[acknowledged]!;
     history.assertContent(await allVersions(tree), index, compacted, what);
     await tree.settled();
-    await assertTidy(disk, tree.tableStats().cache.openTables, what);
+    await assertCleanDirectory(disk, tree.tableStats().cache.openTables, what);
     history.assertContent(await allVersions(tree), index, compacted, `${what}, settled`);
     await tree.flush({ recordCount: 0, dataBytes: 0, records: () => [].values() }, stateAt(index + 1));
     await tree.close();
@@ -84,7 +84,7 @@ test('a power cut anywhere in an install leaves the old content or the new', asy
     for (let operation = 1; !finished; operation++) {
       const what = `operation ${operation}, rule ${rule}`;
       const disk = await freshDisk();
-      const tree = await openLab({ disk });
+      const tree = await openTestTree({ disk });
       await tree.install(stateAt(5), stream(old));
       disk.crashAt(operation);
       const result = await outcome(tree.install(stateAt(9), stream(next)));
@@ -92,11 +92,11 @@ test('a power cut anywhere in an install leaves the old content or the new', asy
       finished = result === 'done' && !disk.down;
       if (result === 'done') assert.is(tree.durable?.index, 9);
       disk.crash(rule, seeded(operation));
-      const again = await openLab({ disk });
+      const again = await openTestTree({ disk });
       const index = again.durable?.index;
       assert.ok(index === 9 || (index === 5 && result !== 'done'), `${what}: ${index}`);
-      assert.equal(showAll(await allVersions(again)), showAll(index === 9 ? next : old), what);
-      await assertTidy(disk, again.tableStats().cache.openTables, what);
+      assert.equal(formatRecords(await allVersions(again)), formatRecords(index === 9 ? next : old), what);
+      await assertCleanDirectory(disk, again.tableStats().cache.openTables, what);
       await again.close();
     }
   }

@@ -13,14 +13,14 @@ import type { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { test } from '../../suite.ts';
 import { turns } from '../../waiting.ts';
-import { plainRecord, runOf, showAll, tombstone } from '../record_model.ts';
+import { formatRecords, plainRecord, runOf, tombstone } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import {
   allVersions,
   flushMemtable,
   keyOf,
   NEWEST,
-  openLab,
+  openTestTree,
   outcome,
   PATH,
   records,
@@ -42,7 +42,7 @@ async function fill(tree: TablesTree, flushes: number, from = 1): Promise<Stored
 
 test('a flush without space fails with NO_SPACE, leaves nothing behind, and can be repeated', async () => {
   const disk = new MemoryDisk();
-  const tree = await openLab({ disk });
+  const tree = await openTestTree({ disk });
   await tree.flush(runOf(records(0, 100, 1)), stateAt(1));
   const before = { used: disk.usedBytes(), files: await disk.list(TABLES) };
   const list = records(50, 400, 1_000);
@@ -65,7 +65,7 @@ test('a flush without space fails with NO_SPACE, leaves nothing behind, and can 
 test('a compaction without space is given up in silence, and tried again later', async () => {
   const ports = new SteppedPorts();
   const disk = new MemoryDisk();
-  const tree = await openLab({ disk, ports });
+  const tree = await openTestTree({ disk, ports });
   // The first four flushes move down a level, so later ones cannot move down without a merge.
   const all = await fill(tree, 4);
   await tree.settled();
@@ -89,7 +89,7 @@ test('a compaction without space is given up in silence, and tried again later',
   await turns(50);
   await tree.settled();
   assert.ok(tree.tableStats().runs < 4, 'level 0 is in order');
-  assert.equal(showAll(await allVersions(tree)).sort(), showAll(all).sort());
+  assert.equal(formatRecords(await allVersions(tree)).sort(), formatRecords(all).sort());
   await tree.close();
 });
 
@@ -102,7 +102,7 @@ test('space that runs out in the middle of a compaction takes nothing with it', 
   }
   const ports = new SteppedPorts();
   const disk = new Boastful();
-  const tree = await openLab({ disk, ports });
+  const tree = await openTestTree({ disk, ports });
   await fill(tree, 3);
   await tree.flush(runOf(records(0, 150, 9_000)), stateAt(4));
   disk.capacityBytes = disk.usedBytes() + 10_000;
@@ -122,7 +122,7 @@ test('space that runs out in the middle of a compaction takes nothing with it', 
 test('a failed sync is final: nothing is written any more, reads go on, and a restart finds what was durable', async () => {
   for (let sync = 1; sync <= 4; sync++) {
     const disk = new MemoryDisk();
-    const tree = await openLab({ disk });
+    const tree = await openTestTree({ disk });
     await tree.flush(runOf(records(0, 50, 1)), stateAt(1));
     disk.failSync(sync);
     assert.is(
@@ -137,7 +137,7 @@ test('a failed sync is final: nothing is written any more, reads go on, and a re
     assert.is((await tree.get(keyOf(7), NEWEST))?.modRevision, 8);
     await tree.close();
     disk.crash('all', () => 0);
-    const again = await openLab({ disk });
+    const again = await openTestTree({ disk });
     assert.ok(again.durable?.index === 1 || (sync === 4 && again.durable?.index === 2));
     await again.close();
   }
@@ -145,7 +145,7 @@ test('a failed sync is final: nothing is written any more, reads go on, and a re
 
 test('a compaction whose sync fails ends writing, too', async () => {
   const disk = new MemoryDisk();
-  const tree = await openLab({ disk });
+  const tree = await openTestTree({ disk });
   await fill(tree, 3);
   // Let the flush's own syncs succeed, and fail one of the compaction's.
   disk.failSync(8);
@@ -155,7 +155,7 @@ test('a compaction whose sync fails ends writing, too', async () => {
   assert.is((await allVersions(tree)).length, 600);
   await tree.close();
   disk.crash('none', () => 0);
-  const again = await openLab({ disk });
+  const again = await openTestTree({ disk });
   assert.is(again.durable?.index, 4);
   assert.is((await allVersions(again)).length, 600);
   await again.close();
@@ -163,14 +163,14 @@ test('a compaction whose sync fails ends writing, too', async () => {
 
 test('files that no manifest names are removed at open; files of others are not', async () => {
   const disk = new MemoryDisk();
-  let tree = await openLab({ disk });
+  let tree = await openTestTree({ disk });
   await tree.flush(runOf(records(0, 50, 1)), stateAt(1));
   await tree.close();
   const [name] = await disk.list(TABLES);
   const litter = ['t-0000000077.kvt', 't-0000000078.kvt.tmp', `${name}.tmp`];
   for (const path of [...litter.map((one) => `${TABLES}/${one}`), `${PATH}/MANIFEST.tmp`, `${TABLES}/notes`])
     await (await disk.open(path, 'create')).close();
-  tree = await openLab({ disk });
+  tree = await openTestTree({ disk });
   assert.equal(await disk.list(TABLES), ['notes', name]);
   assert.equal(await disk.list(PATH), ['MANIFEST', 'tables']);
   await tree.close();
@@ -178,18 +178,18 @@ test('files that no manifest names are removed at open; files of others are not'
 
 test('a missing manifest or table is damage, not an empty tree', async () => {
   const disk = new MemoryDisk();
-  const tree = await openLab({ disk });
+  const tree = await openTestTree({ disk });
   await tree.flush(runOf(records(0, 50, 1)), stateAt(1));
   await tree.close();
   const [name] = await disk.list(TABLES);
   await disk.rename(`${TABLES}/${name}`, `${TABLES}/elsewhere`);
-  const lost = await openLab({ disk }).catch((error: unknown) => error);
+  const lost = await openTestTree({ disk }).catch((error: unknown) => error);
   assert.ok(lost instanceof KvError && lost.code === 'CORRUPT');
   assert.is(lost instanceof KvError && lost.details['file'], `${TABLES}/${name}`);
   assert.is((await verifyTree(disk, PATH)).damages.length, 1);
   await disk.rename(`${TABLES}/elsewhere`, `${TABLES}/${name}`);
   await disk.remove(`${PATH}/MANIFEST`);
-  const gone = await openLab({ disk }).catch((error: unknown) => error);
+  const gone = await openTestTree({ disk }).catch((error: unknown) => error);
   assert.ok(gone instanceof KvError && gone.code === 'CORRUPT' && /manifest is missing/.test(gone.message));
   assert.match((await verifyTree(disk, PATH)).damages[0]!.problem, 'missing');
 });
@@ -197,7 +197,7 @@ test('a missing manifest or table is damage, not an empty tree', async () => {
 test('damage met by a read fails that read, is told, and leaves the others alone; the table is never compacted', async () => {
   const disk = new MemoryDisk();
   let told: Error[] = [];
-  const tree = await openLab({ disk, settings: { blockCacheBytes: 0 } });
+  const tree = await openTestTree({ disk, settings: { blockCacheBytes: 0 } });
   tree.onDamage = (error) => told.push(error);
   await tree.flush(runOf(records(0, 60, 1)), stateAt(1));
   const [name] = await disk.list(TABLES);
@@ -252,7 +252,7 @@ test('damage met by a read fails that read, is told, and leaves the others alone
 test('damage met by a compaction is told, and the tree lives on', async () => {
   const disk = new MemoryDisk();
   const told: Error[] = [];
-  const tree = await openLab({ disk });
+  const tree = await openTestTree({ disk });
   tree.onDamage = (error) => told.push(error);
   await tree.flush(runOf(records(0, 60, 1)), stateAt(1));
   const [name] = await disk.list(TABLES);
@@ -268,7 +268,7 @@ test('damage met by a compaction is told, and the tree lives on', async () => {
 });
 
 /** A runner whose merges block until the test releases them. */
-class HeldRunner implements JobRunner {
+class BlockingRunner implements JobRunner {
   readonly #inner: InlineRunner;
   held: (() => void)[] = [];
 
@@ -292,8 +292,8 @@ class HeldRunner implements JobRunner {
 
 test('flushes go on during a compaction; closing gives it up and leaves no trace of it', async () => {
   const disk = new MemoryDisk();
-  const runner = new HeldRunner(disk);
-  const tree = await openLab({ disk, runner });
+  const runner = new BlockingRunner(disk);
+  const tree = await openTestTree({ disk, runner });
   const all: StoredRecord[] = [];
   for (let index = 1; index <= 6; index++) {
     const batch = records(0, 900, index * 1_000, 400);
@@ -310,7 +310,7 @@ test('flushes go on during a compaction; closing gives it up and leaves no trace
   assert.is(await outcome(tree.snapshot()), 'CLOSED');
   const report = await verifyTree(disk, PATH);
   assert.equal([report.damages, report.notes], [[], []], 'no damage, no orphans');
-  const again = await openLab({ disk });
+  const again = await openTestTree({ disk });
   assert.is((await allVersions(again)).length, all.length);
   await again.settled();
   assert.is(again.tableStats().runs, 0, 'the compaction was made up for');
@@ -320,8 +320,8 @@ test('flushes go on during a compaction; closing gives it up and leaves no trace
 
 test('an install during a compaction wins; closing ends an install', async () => {
   const disk = new MemoryDisk();
-  const runner = new HeldRunner(disk);
-  const tree = await openLab({ disk, runner });
+  const runner = new BlockingRunner(disk);
+  const tree = await openTestTree({ disk, runner });
   for (let index = 1; index <= 4; index++)
     await tree.flush(runOf(records(0, 900, index * 1_000, 400)), stateAt(index));
   while (runner.held.length === 0) await turns(1);
@@ -334,7 +334,7 @@ test('an install during a compaction wins; closing ends an install', async () =>
   );
   runner.release();
   await installed;
-  assert.equal(showAll(await allVersions(tree)), showAll(next));
+  assert.equal(formatRecords(await allVersions(tree)), formatRecords(next));
   const endless = tree.install(
     stateAt(10),
     (async function* () {
@@ -348,15 +348,15 @@ test('an install during a compaction wins; closing ends an install', async () =>
   await turns(5);
   await tree.close();
   assert.is(await result, 'CLOSED');
-  const again = await openLab({ disk });
+  const again = await openTestTree({ disk });
   assert.equal(again.durable, stateAt(9));
-  assert.equal(showAll(await allVersions(again)), showAll(next));
+  assert.equal(formatRecords(await allVersions(again)), formatRecords(next));
   await again.close();
 });
 
 test('a snapshot keeps its files while it is read; closing the tree ends it', async () => {
   const disk = new MemoryDisk();
-  const tree = await openLab({ disk });
+  const tree = await openTestTree({ disk });
   await fill(tree, 3);
   const snapshot = await tree.snapshot();
   const files = await disk.list(TABLES);
@@ -378,8 +378,8 @@ test('a snapshot keeps its files while it is read; closing the tree ends it', as
 
 test('the statistics tell of levels, amplification and pressure', async () => {
   const disk = new MemoryDisk();
-  const runner = new HeldRunner(disk);
-  const tree = await openLab({ disk, runner });
+  const runner = new BlockingRunner(disk);
+  const tree = await openTestTree({ disk, runner });
   assert.is(tree.pressure, 0);
   assert.is(tree.tableStats().writeAmplification, 1);
   assert.is(tree.tableStats().spaceAmplification, 1);
@@ -415,7 +415,7 @@ test('the statistics tell of levels, amplification and pressure', async () => {
 
 test('compaction alone gives the space of deleted keys back, and a load in key order is written once', async () => {
   const disk = new MemoryDisk();
-  const tree = await openLab({ disk });
+  const tree = await openTestTree({ disk });
   for (let index = 1; index <= 20; index++)
     await flushMemtable(tree, records(index * 100, index * 100 + 100, index * 100), stateAt(index));
   await tree.settled();
@@ -433,7 +433,7 @@ test('compaction alone gives the space of deleted keys back, and a load in key o
 
 test('a flush drops what compaction allows, and says so in the manifest', async () => {
   const disk = new MemoryDisk();
-  let tree = await openLab({ disk });
+  let tree = await openTestTree({ disk });
   const list = [
     plainRecord(keyOf(1), 1, new Uint8Array(10)),
     plainRecord(keyOf(1), 2, new Uint8Array(10)),
@@ -451,7 +451,7 @@ test('a flush drops what compaction allows, and says so in the manifest', async 
     [3],
   );
   await tree.close();
-  tree = await openLab({ disk });
+  tree = await openTestTree({ disk });
   assert.equal(
     (await allVersions(tree)).map((record) => record.modRevision),
     [3],

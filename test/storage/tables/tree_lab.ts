@@ -11,12 +11,12 @@ import type { JobRunner } from '../../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
 import { seeded } from '../../seeded.ts';
-import { plainRecord, RecordModel, runOf, showAll } from '../record_model.ts';
+import { formatRecords, plainRecord, RecordModel, runOf } from '../record_model.ts';
 
 export const NEWEST = Number.MAX_SAFE_INTEGER;
 export const PATH = '/data/tree';
 
-export const SMALL: TablesTreeSettings = {
+export const SMALL_SETTINGS: TablesTreeSettings = {
   blockSizeBytes: 512,
   tableSizeBytes: 8 * 1024,
   blockCacheBytes: 64 * 1024,
@@ -68,16 +68,16 @@ export function outcome(work: Promise<unknown>): Promise<string> {
   );
 }
 
-export interface LabOptions {
+export interface TestTreeOptions {
   readonly disk: Disk;
   readonly settings?: Partial<TablesTreeSettings>;
   readonly ports?: Ports;
   readonly runner?: JobRunner;
 }
 
-export function openLab(options: LabOptions): Promise<TablesTree> {
+export function openTestTree(options: TestTreeOptions): Promise<TablesTree> {
   const { disk, runner } = options;
-  const settings = { ...SMALL, ...options.settings };
+  const settings = { ...SMALL_SETTINGS, ...options.settings };
   const ports = options.ports ?? realPorts();
   const base = { disk, path: PATH, ports, settings };
   return TablesTree.open(runner === undefined ? base : { ...base, runner });
@@ -158,10 +158,10 @@ export class History {
     const model = new RecordModel();
     for (const record of [...this.contents[index]!].sort((a, b) => a.modRevision - b.modRevision))
       model.add(record);
-    const written = new Set(showAll(model.records));
-    const present = new Set(showAll(found));
+    const written = new Set(formatRecords(model.records));
+    const present = new Set(formatRecords(found));
     for (const record of present) assert.ok(written.has(record), `${what}: ${record} was never written`);
-    for (const record of showAll(model.retained(compactRevision)))
+    for (const record of formatRecords(model.retained(compactRevision)))
       assert.ok(present.has(record), `${what}: lost ${record}`);
   }
 }

@@ -31,7 +31,7 @@ import { type TableDamage, verifyTable } from '../../../src/storage/tables/verif
 import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { BlockDecoder, hardRecords, must, readTable } from './table_kit.ts';
+import { BlockDecoder, edgeCaseRecords, readTable, unwrap } from './table_kit.ts';
 
 const MIB = 1024 * 1024;
 const OPTIONS: TableOptions = {
@@ -64,7 +64,7 @@ async function build(
 }
 
 function someRecords(seed: number, keys = 60): StoredRecord[] {
-  return hardRecords(seeded(seed), { keys, versions: 5, valueBytes: 60 });
+  return edgeCaseRecords(seeded(seed), { keys, versions: 5, valueBytes: 60 });
 }
 
 async function replace(disk: Disk, bytes: Uint8Array): Promise<void> {
@@ -91,7 +91,7 @@ test('nothing is said of sound tables', async () => {
           { keys: 9, versions: 2, valueBytes: 200_000 },
         ]) {
           const options = { ...OPTIONS, compression, blockSizeBytes: 4096 };
-          const info = await build(disk, place, hardRecords(seeded(7), shape), options);
+          const info = await build(disk, place, edgeCaseRecords(seeded(7), shape), options);
           const path = tablePath(place, 1);
           assert.equal(await verifyTable(disk, path, info, { build: 'debug' }), []);
           assert.equal(await verifyTable(disk, path), []);
@@ -149,7 +149,7 @@ test('a file that is cut off, longer, empty or missing is found', async () => {
 
 test('a part that cannot be read is told, and the rest is checked', async () => {
   const disk = new MemoryDisk();
-  const records = hardRecords(seeded(3), { keys: 900, versions: 6, valueBytes: 1500 });
+  const records = edgeCaseRecords(seeded(3), { keys: 900, versions: 6, valueBytes: 1500 });
   const info = await build(disk, '', records, { ...OPTIONS, blockSizeBytes: 4096 });
   // The verifier reads the footer, three sections, then 1 MiB windows. If a window fails, it reads the
   // window's first block.
@@ -205,7 +205,7 @@ test('the pace is told of all that is read, and may stop it', async () => {
   assert.ok(error instanceof KvError && error.code === 'CANCELLED');
 });
 
-interface Parts {
+interface TableParts {
   blocks: Uint8Array;
   filter: Uint8Array;
   index: Uint8Array;
@@ -213,7 +213,7 @@ interface Parts {
 }
 
 /** Reassembles a table with valid checksums, even if its parts are inconsistent. */
-function assemble(parts: Parts, change: Partial<TableFooter> = {}): Uint8Array {
+function assemble(parts: TableParts, change: Partial<TableFooter> = {}): Uint8Array {
   const { blocks, filter, index, properties } = parts;
   const indexOffset = blocks.length + filter.length;
   const propertiesOffset = indexOffset + index.length;
@@ -232,8 +232,8 @@ function assemble(parts: Parts, change: Partial<TableFooter> = {}): Uint8Array {
   return Buffer.concat([blocks, filter, index, properties, footer]);
 }
 
-function partsOf(file: Uint8Array): Parts {
-  const footer = must(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
+function partsOf(file: Uint8Array): TableParts {
+  const footer = unwrap(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
   return {
     blocks: new Uint8Array(file.subarray(0, footer.filterOffset)),
     filter: new Uint8Array(file.subarray(footer.filterOffset, footer.indexOffset)),
@@ -242,7 +242,7 @@ function partsOf(file: Uint8Array): Parts {
   };
 }
 
-interface Row {
+interface IndexRow {
   separator: Uint8Array;
   offset: number;
   length: number;
@@ -251,8 +251,8 @@ interface Row {
   rawLength: number;
 }
 
-function rowsOf({ index, blocks }: Parts): Row[] {
-  const view = must(decodeIndex(index, blocks.length));
+function rowsOf({ index, blocks }: TableParts): IndexRow[] {
+  const view = unwrap(decodeIndex(index, blocks.length));
   return Array.from({ length: view.count }, (_, i) => ({
     separator: new Uint8Array(view.separator(i)),
     offset: view.offset(i),
@@ -263,7 +263,7 @@ function rowsOf({ index, blocks }: Parts): Row[] {
   }));
 }
 
-function indexOf(rows: Row[]): Uint8Array {
+function indexOf(rows: IndexRow[]): Uint8Array {
   const index = new IndexBuilder();
   for (const row of rows)
     index.add(row.separator, row.offset, row.length, row.largestRevision, row.crc, row.rawLength);
@@ -271,7 +271,7 @@ function indexOf(rows: Row[]): Uint8Array {
 }
 
 /** Recomputes a block's checksum, in its trailer and in the index. */
-function resealBlock(parts: Parts, block: number): void {
+function fixBlockChecksum(parts: TableParts, block: number): void {
   const rows = rowsOf(parts);
   const { offset, length } = rows[block]!;
   const stored = parts.blocks.subarray(offset, offset + length);
@@ -280,9 +280,9 @@ function resealBlock(parts: Parts, block: number): void {
   parts.index = indexOf(rows);
 }
 
-type Lie = (parts: Parts) => Partial<TableFooter> | undefined;
+type Mutation = (parts: TableParts) => Partial<TableFooter> | undefined;
 
-function changedRow(block: number, change: (row: Row, rows: Row[]) => void): Lie {
+function changedRow(block: number, change: (row: IndexRow, rows: IndexRow[]) => void): Mutation {
   return (parts) => {
     const rows = rowsOf(parts);
     change(rows[block]!, rows);
@@ -291,24 +291,24 @@ function changedRow(block: number, change: (row: Row, rows: Row[]) => void): Lie
   };
 }
 
-function changedProperties(change: Partial<TableInfo>): Lie {
+function changedProperties(change: Partial<TableInfo>): Mutation {
   return (parts) => {
-    parts.properties = encodeProperties({ ...must(decodeProperties(parts.properties)), ...change });
+    parts.properties = encodeProperties({ ...unwrap(decodeProperties(parts.properties)), ...change });
     return undefined;
   };
 }
 
 /** Returns a mutation that changes one payload byte. A negative `at` counts from the payload's end. */
-function changedByte(block: number, at: number, mask: number): Lie {
+function changedByte(block: number, at: number, mask: number): Mutation {
   return (parts) => {
     const { offset, rawLength } = rowsOf(parts)[block]!;
     parts.blocks[offset + (at < 0 ? rawLength + at : at)]! ^= mask;
-    resealBlock(parts, block);
+    fixBlockChecksum(parts, block);
     return undefined;
   };
 }
 
-const lies: [string, Lie, RegExp][] = [
+const mutations: [string, Mutation, RegExp][] = [
   [
     'a crc of the index',
     changedRow(3, (row) => Object.assign(row, { crc: row.crc ^ 1 })),
@@ -367,7 +367,7 @@ const lies: [string, Lie, RegExp][] = [
   ['a restart', changedByte(2, -8, 0x04), /search does not find|malformed/],
 ];
 
-for (const [name, lie, expected] of lies)
+for (const [name, lie, expected] of mutations)
   test(`a lie with a right checksum is found: ${name}`, async () => {
     const disk = new MemoryDisk();
     await build(disk, '', someRecords(6));
@@ -407,7 +407,7 @@ test('blocks in another order, twice or under an unknown compression are found',
   const whole = await disk.readFile(PATH);
   const parts = partsOf(whole);
   const [a, b] = [rowsOf(parts)[2]!, rowsOf(parts)[3]!];
-  const blockOf = ({ offset, length }: Row): Uint8Array => whole.subarray(offset, offset + length);
+  const blockOf = ({ offset, length }: IndexRow): Uint8Array => whole.subarray(offset, offset + length);
   parts.blocks = Buffer.concat([
     whole.subarray(0, a.offset),
     blockOf(b),
@@ -426,13 +426,13 @@ test('blocks in another order, twice or under an unknown compression are found',
 
   const again = partsOf(whole);
   again.blocks[a.offset + a.length - 5] = 9;
-  resealBlock(again, 2);
+  fixBlockChecksum(again, 2);
   await replace(disk, assemble(again));
   assert.match(problems(await verifyTable(disk, PATH)).join('; '), /compression 9 is unknown/);
 
   const unpacked = partsOf(whole);
   unpacked.blocks[a.offset + a.length - 5] = 1;
-  resealBlock(unpacked, 2);
+  fixBlockChecksum(unpacked, 2);
   await replace(disk, assemble(unpacked));
   assert.match(problems(await verifyTable(disk, PATH)).join('; '), /another length than the index says/);
 });
@@ -446,7 +446,7 @@ test('a compressed block that does not decompress is found', async () => {
   assert.ok(block >= 0);
   // Start the LZ4 block with a match, which has no earlier output to copy.
   parts.blocks[rows[block]!.offset + 4] = 0;
-  resealBlock(parts, block);
+  fixBlockChecksum(parts, block);
   await replace(disk, assemble(parts));
   assert.match(problems(await verifyTable(disk, PATH)).join('; '), /cannot be decompressed/);
 });
@@ -476,7 +476,7 @@ test('what the manifest says otherwise is told, field by field', async () => {
 
 test('findings end at a thousand', async () => {
   const disk = new MemoryDisk();
-  const records = hardRecords(seeded(3), { keys: 900, versions: 9, valueBytes: 100 });
+  const records = edgeCaseRecords(seeded(3), { keys: 900, versions: 9, valueBytes: 100 });
   await build(disk, '', records, { ...OPTIONS, blockSizeBytes: 64 });
   const { index } = await readTable(disk, PATH, decoder);
   assert.ok(index.count > 1500);

@@ -9,12 +9,12 @@ import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { test } from '../../suite.ts';
 import { Workload } from '../trees/crash_workload.ts';
-import { specimenOf } from '../trees/damage_harness.ts';
+import { buildTreeImage } from '../trees/damage_harness.ts';
 import { TABLES_TREE } from '../trees/tables_subject.ts';
 import { TREE_PATH } from '../trees/tree_subject.ts';
 
 const options = { ...TABLES_TREE.smallOptions, tableSizeBytes: 3_000 };
-const specimen = await specimenOf(TABLES_TREE, options, new Workload(3, 8, 60));
+const specimen = await buildTreeImage(TABLES_TREE, options, new Workload(3, 8, 60));
 const tables = [...specimen.files.keys()].filter((file) => file.endsWith('.kvt'));
 const MANIFEST = `${TREE_PATH}/MANIFEST`;
 

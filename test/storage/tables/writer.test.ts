@@ -18,8 +18,8 @@ import { TableWriter } from '../../../src/storage/tables/writer/table_writer.ts'
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { showAll } from '../record_model.ts';
-import { BlockDecoder, hardRecords, readTable } from './table_kit.ts';
+import { formatRecords } from '../record_model.ts';
+import { BlockDecoder, edgeCaseRecords, readTable } from './table_kit.ts';
 
 const MIB = 1024 * 1024;
 const OPTIONS: TableOptions = {
@@ -58,7 +58,7 @@ async function writeTable(
   return writer.finish();
 }
 
-async function inBothDisks(run: (disk: Disk, directory: string) => Promise<void>): Promise<void> {
+async function onBothDisks(run: (disk: Disk, directory: string) => Promise<void>): Promise<void> {
   await run(new MemoryDisk(), '');
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-writer-'));
   try {
@@ -92,12 +92,12 @@ const shapes = [
 
 test('what was written is read again, whatever the records, block sizes, compression and way of writing', async () => {
   let seed = 1;
-  await inBothDisks(async (disk, directory) => {
+  await onBothDisks(async (disk, directory) => {
     for (const shape of shapes)
       for (const blockSizeBytes of [64, 1000, 4096])
         for (const compression of ['none', 'lz4'] as const) {
           const random = seeded(seed++);
-          const records = hardRecords(random, shape);
+          const records = edgeCaseRecords(random, shape);
           const options = { ...OPTIONS, blockSizeBytes, compression };
           const builder = makeBuilder(
             blockSizeBytes,
@@ -107,7 +107,7 @@ test('what was written is read again, whatever the records, block sizes, compres
           const info = await writeTable(disk, directory, records, options, builder, random() < 0.5);
           const path = tablePath(directory, 7);
           const table = await readTable(disk, path, decoder);
-          assert.equal(showAll(table.records), showAll(records));
+          assert.equal(formatRecords(table.records), formatRecords(records));
           const { fileNumber, fileBytes, ...properties } = info;
           assert.equal(properties, { ...expectedProperties(records), blockCount: table.blocks.length });
           assert.equal(table.properties, properties);
@@ -249,7 +249,7 @@ test('records out of order are found by the debug build', () => {
 });
 
 test('wherever the disk fails, the error is told and no file stays', async () => {
-  const records = hardRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
+  const records = edgeCaseRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
   const whole = new MemoryDisk();
   await writeTable(whole, '', records, OPTIONS);
   const operations = whole.operations;
@@ -265,7 +265,7 @@ test('wherever the disk fails, the error is told and no file stays', async () =>
 });
 
 test('a full disk is told as NO_SPACE and no file stays', async () => {
-  const records = hardRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
+  const records = edgeCaseRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
   for (const capacityBytes of [0, 1000, 300_000]) {
     const disk = new MemoryDisk({ capacityBytes });
     const error = await writeTable(disk, '', records, OPTIONS).catch((e: unknown) => e);
@@ -282,7 +282,7 @@ test('an abandoned table leaves no file; what an earlier attempt left is written
   await writeAll(
     writer,
     makeBuilder(4096, 'debug'),
-    hardRecords(seeded(1), { keys: 9, versions: 1, valueBytes: 9 }),
+    edgeCaseRecords(seeded(1), { keys: 9, versions: 1, valueBytes: 9 }),
   );
   await writer.abandon();
   await writer.abandon();

@@ -10,19 +10,19 @@ import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.t
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { show, showAll } from '../record_model.ts';
-import { BlockDecoder, hardRecords } from './table_kit.ts';
+import { formatRecord, formatRecords } from '../record_model.ts';
+import { BlockDecoder, edgeCaseRecords } from './table_kit.ts';
 
 const MIB = 1024 * 1024;
 const FOUND = 1;
 const decoder = new BlockDecoder();
 const release = instantiateWasm(decoder.memory, 'release');
 const KEY_BUFFER = 400 * 1024;
-const DESCRIPTOR_AT = 390 * 1024;
-const LOOKED_FOR = 500 * 1024;
+const DESCRIPTOR_ADDRESS = 390 * 1024;
+const SEEK_KEY_ADDRESS = 500 * 1024;
 
 /** Packs as many records as fit into one block. Returns its payload and record count. */
-function packOne(
+function packBlock(
   records: StoredRecord[],
   blockSizeBytes: number,
   build: WasmBuild,
@@ -48,24 +48,24 @@ function seek(
   wasm = decoder.wasm,
 ): { answer: number; modRevision: number; value: Uint8Array } {
   decoder.u8.set(payload, decoder.payload);
-  decoder.u8.set(key, LOOKED_FOR);
+  decoder.u8.set(key, SEEK_KEY_ADDRESS);
   const answer = wasm.seekInBlock(
     decoder.payload,
     payload.length,
-    LOOKED_FOR,
+    SEEK_KEY_ADDRESS,
     key.length,
     revision,
-    DESCRIPTOR_AT,
+    DESCRIPTOR_ADDRESS,
     KEY_BUFFER,
   );
   const view = new DataView(decoder.memory.buffer);
-  const start = view.getUint32(DESCRIPTOR_AT + DESCRIPTOR.value, true);
+  const start = view.getUint32(DESCRIPTOR_ADDRESS + DESCRIPTOR.value, true);
   return {
     answer,
-    modRevision: view.getFloat64(DESCRIPTOR_AT + DESCRIPTOR.modRevision, true),
+    modRevision: view.getFloat64(DESCRIPTOR_ADDRESS + DESCRIPTOR.modRevision, true),
     value:
       answer === FOUND
-        ? decoder.u8.slice(start, start + view.getUint32(DESCRIPTOR_AT + DESCRIPTOR.valueLength, true))
+        ? decoder.u8.slice(start, start + view.getUint32(DESCRIPTOR_ADDRESS + DESCRIPTOR.valueLength, true))
         : new Uint8Array(0),
   };
 }
@@ -97,11 +97,11 @@ test('a block holds its records, and a search finds each at each revision, in bo
         { keys: 900, versions: 3, valueBytes: 2 },
       ]) {
         const random = seeded(seed++);
-        const all = hardRecords(random, shape);
-        const { payload, count } = packOne(all, blockSizeBytes, build);
+        const all = edgeCaseRecords(random, shape);
+        const { payload, count } = packBlock(all, blockSizeBytes, build);
         const records = all.slice(0, count);
         decoder.u8.set(payload, decoder.payload);
-        assert.equal(showAll(decoder.decode(payload.length)), showAll(records));
+        assert.equal(formatRecords(decoder.decode(payload.length)), formatRecords(records));
         const wanted = [...records, ...all.slice(count, count + 2)].flatMap(
           ({ key, modRevision }) =>
             [
@@ -118,7 +118,7 @@ test('a block holds its records, and a search finds each at each revision, in bo
           const [answer, record] = modelSeek(records, key, revision);
           assert.is(found.answer, answer);
           if (record === undefined) continue;
-          assert.is(found.modRevision, record.modRevision, show(record));
+          assert.is(found.modRevision, record.modRevision, formatRecord(record));
           assert.is(Buffer.compare(found.value, record.value), 0);
         }
       }
@@ -137,27 +137,28 @@ test('a block ends at 1024 entries and at 16 KiB of keys', () => {
     expiresAtMs: 0,
   });
   const versions = Array.from({ length: 2000 }, (_, i) => record(Uint8Array.of(1), 5000 - i));
-  assert.is(packOne(versions, 60_000, 'debug').count, 1024);
+  assert.is(packBlock(versions, 60_000, 'debug').count, 1024);
   const long = Array.from({ length: 100 }, (_, i) =>
     record(Buffer.alloc(1000, 65 + (i >> 6)).fill(i & 63, 999), 1),
   );
-  assert.is(packOne(long, 60_000, 'debug').count, 16);
+  assert.is(packBlock(long, 60_000, 'debug').count, 16);
   assert.is(
-    packOne([record(Buffer.alloc(65_000, 1), 2), record(Buffer.alloc(65_000, 1), 1)], 60_000, 'debug').count,
+    packBlock([record(Buffer.alloc(65_000, 1), 2), record(Buffer.alloc(65_000, 1), 1)], 60_000, 'debug')
+      .count,
     1,
   );
 });
 
 /** Passes a payload to every block reader and asserts that none writes outside its output buffers. */
-function readHostile(payload: Uint8Array): void {
+function assertStaysInBounds(payload: Uint8Array): void {
   const { u8 } = decoder;
   const guards = [
     decoder.descriptors - 64,
     decoder.descriptors + 65536,
     decoder.keys - 64,
     decoder.keys + 128 * 1024,
-    DESCRIPTOR_AT - 64,
-    DESCRIPTOR_AT + 64,
+    DESCRIPTOR_ADDRESS - 64,
+    DESCRIPTOR_ADDRESS + 64,
     KEY_BUFFER - 64,
     KEY_BUFFER + 65536 + 128,
   ];
@@ -194,8 +195,8 @@ function readHostile(payload: Uint8Array): void {
 }
 
 test('damaged and hostile payloads are refused or read within bounds', () => {
-  const records = hardRecords(seeded(5), { keys: 60, versions: 3, valueBytes: 20 });
-  const { payload } = packOne(records, 2000, 'debug');
+  const records = edgeCaseRecords(seeded(5), { keys: 60, versions: 3, valueBytes: 20 });
+  const { payload } = packBlock(records, 2000, 'debug');
   const random = seeded(6);
   for (let round = 0; round < 1500; round++) {
     const changed = new Uint8Array(payload);
@@ -208,7 +209,7 @@ test('damaged and hostile payloads are refused or read within bounds', () => {
         0xff,
         Math.floor(random() * 256),
       ][Math.floor(random() * 6)]!;
-    readHostile(changed);
+    assertStaysInBounds(changed);
   }
   const tail = fc.constantFrom(
     [1, 0, 0, 0],
@@ -219,7 +220,7 @@ test('damaged and hostile payloads are refused or read within bounds', () => {
   const byte = fc.oneof(fc.constantFrom(0, 1, 2, 0x7f, 0x80, 0xff, 0xc0), fc.nat(255));
   fc.assert(
     fc.property(fc.array(byte, { maxLength: 120 }), tail, (bytes, end) =>
-      readHostile(Uint8Array.from([...bytes, ...end])),
+      assertStaysInBounds(Uint8Array.from([...bytes, ...end])),
     ),
     { numRuns: 1500 },
   );

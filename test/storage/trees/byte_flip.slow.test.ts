@@ -10,8 +10,8 @@ import { timeBudgetMs } from '../../budget.ts';
 import { test } from '../../suite.ts';
 import { spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
-import { checkDamage, damagesOf, specimenOf } from './damage_harness.ts';
-import { chosen, PORT_SUBJECTS } from './subjects_here.ts';
+import { buildTreeImage, checkDamage, damagesOf } from './damage_harness.ts';
+import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';
 import type { TreeOptions, TreeSubject } from './tree_subject.ts';
 
 const BUDGET_MS = timeBudgetMs(90_000, 'KVORUM_FLIP_MS');
@@ -19,18 +19,21 @@ const BUDGET_MS = timeBudgetMs(90_000, 'KVORUM_FLIP_MS');
 /**
  * Run at least this many cases regardless of the time budget, so that a slow machine does not fail the test.
  */
-const LEAST_DAMAGES = 200;
+const MIN_CASES = 200;
 
 /** Small tables produce several blocks, levels and files to swap. */
-const manyFiles = (subject: TreeSubject): TreeOptions => ({ ...subject.smallOptions, tableSizeBytes: 3_000 });
+const smallTableOptions = (subject: TreeSubject): TreeOptions => ({
+  ...subject.smallOptions,
+  tableSizeBytes: 3_000,
+});
 
-for (const subject of chosen(PORT_SUBJECTS)) {
+for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   test(`${subject.name}: damage to every byte is told or does no harm`, async () => {
-    const specimen = await specimenOf(subject, manyFiles(subject), new Workload(6, 6, 25));
+    const specimen = await buildTreeImage(subject, smallTableOptions(subject), new Workload(6, 6, 25));
     const files = [...specimen.files].sort(([, a], [, b]) => a.length - b.length);
     const until = performance.now() + BUDGET_MS;
     let played = 0;
-    const leastOfFile = Math.ceil(LEAST_DAMAGES / files.length);
+    const leastOfFile = Math.ceil(MIN_CASES / files.length);
     for (const [i, [file, bytes]] of files.entries()) {
       // A file's unused share of the time budget goes to the larger files after it.
       const share = performance.now() + (until - performance.now()) / (files.length - i);
@@ -46,7 +49,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
     }
     const bytes = files.reduce((sum, [, content]) => sum + content.length, 0);
     console.log(`${subject.name}: ${played} damages to ${bytes} B in ${files.length} files`);
-    assert.ok(played > LEAST_DAMAGES / 2, `only ${played} damages`);
+    assert.ok(played > MIN_CASES / 2, `only ${played} damages`);
   });
 }
 

@@ -9,8 +9,8 @@
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
 import { Workload } from './crash_workload.ts';
-import { checkDamage, damagesOf, specimenOf, stratified } from './damage_harness.ts';
-import { chosen, PORT_SUBJECTS } from './subjects_here.ts';
+import { buildTreeImage, checkDamage, damagesOf, sampleOffsets } from './damage_harness.ts';
+import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';
 import { TABLES_TREE } from './tables_subject.ts';
 import type { TreeOptions, TreeSubject } from './tree_subject.ts';
 
@@ -18,11 +18,14 @@ const FLIPS = Number(process.env['KVORUM_FLIPS'] ?? 60);
 const MAX_FILES = 4;
 
 /** Small tables produce several blocks, levels and files to swap. */
-const manyFiles = (subject: TreeSubject): TreeOptions => ({ ...subject.smallOptions, tableSizeBytes: 3_000 });
+const smallTableOptions = (subject: TreeSubject): TreeOptions => ({
+  ...subject.smallOptions,
+  tableSizeBytes: 3_000,
+});
 
-for (const subject of chosen(PORT_SUBJECTS)) {
+for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   test(`${subject.name}: damage is told or does no harm`, async () => {
-    const specimen = await specimenOf(subject, manyFiles(subject), new Workload(4, 9, 40));
+    const specimen = await buildTreeImage(subject, smallTableOptions(subject), new Workload(4, 9, 40));
     const kinds = new Map<string, string[]>();
     for (const file of specimen.files.keys()) {
       const kind = subject.kindOf(file);
@@ -33,7 +36,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
       const chosenFiles = files.slice(0, MAX_FILES);
       for (const file of chosenFiles) {
         const bytes = specimen.files.get(file)!;
-        const offsets = stratified(bytes, subject.sections(file, bytes), FLIPS / chosenFiles.length);
+        const offsets = sampleOffsets(bytes, subject.sections(file, bytes), FLIPS / chosenFiles.length);
         for (const damage of damagesOf(specimen, file, offsets, 1)) {
           const outcome = await checkDamage(specimen, damage);
           if (outcome.refused || outcome.told > 0) told++;
@@ -47,7 +50,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
 test('a tree that does not look at checksums is found out', async () => {
   // This subject's offline checker never reports corruption, so the harness must fail.
   const blind: TreeSubject = { ...TABLES_TREE, check: async () => [] };
-  const specimen = await specimenOf(blind, {}, new Workload(4, 5, 40));
+  const specimen = await buildTreeImage(blind, {}, new Workload(4, 5, 40));
   const [file] = specimen.files.keys();
   await checkDamage(specimen, { type: 'flip', file: file!, offset: 100, mask: 1 }).then(
     () => assert.unreachable('the checker saw nothing'),

@@ -12,25 +12,25 @@ import * as assert from 'uvu/assert';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { timeBudgetMs } from '../../budget.ts';
 import { test } from '../../suite.ts';
-import { checkCut, checkFault, cutsOf, spreadOrder } from './crash_harness.ts';
+import { checkCrashPoint, checkFault, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
-import { chosen, PORT_SUBJECTS } from './subjects_here.ts';
+import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';
 
 const BUDGET_MS = timeBudgetMs(40_000, 'KVORUM_CRASH_MS');
 /** Small enough that every test run cuts the power at every operation under every loss rule. */
-const SMALL_WORK = new Workload(3, 10, 16);
+const SMALL_WORKLOAD = new Workload(3, 10, 16);
 const workload = new Workload(2, Number(process.env['KVORUM_CRASH_FLUSHES'] ?? 12), 40);
 
-for (const subject of chosen(PORT_SUBJECTS)) {
+for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   const trial = { subject, options: subject.smallOptions, workload };
-  const cuts = await cutsOf(subject, subject.smallOptions, workload);
+  const cuts = await recordCrashPoints(subject, subject.smallOptions, workload);
   const order = spreadOrder(cuts.length);
 
   test(`${subject.name}: a power cut at every operation of a small work, by every rule, with none left out`, async () => {
-    const small = { ...trial, workload: SMALL_WORK };
-    const all = await cutsOf(subject, subject.smallOptions, SMALL_WORK);
+    const small = { ...trial, workload: SMALL_WORKLOAD };
+    const all = await recordCrashPoints(subject, subject.smallOptions, SMALL_WORKLOAD);
     for (const [r, rule] of LOSS_RULES.entries())
-      for (const [i, cut] of all.entries()) await checkCut(small, cut, rule, i * 5 + r, 0);
+      for (const [i, cut] of all.entries()) await checkCrashPoint(small, cut, rule, i * 5 + r, 0);
     console.log(`${subject.name}: all ${5 * all.length} power cuts of ${all.length} operations`);
     assert.ok(all.length > 100, `${all.length} operations: too few to show anything`);
   });
@@ -42,7 +42,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
     for (const [r, rule] of LOSS_RULES.entries()) {
       for (const [i, at] of order.entries()) {
         if (met >= 50 && performance.now() > until) break;
-        recoveries += await checkCut(trial, cuts[at - 1]!, rule, i * 5 + r, (i + r) % 8 === 0 ? 4 : 0);
+        recoveries += await checkCrashPoint(trial, cuts[at - 1]!, rule, i * 5 + r, (i + r) % 8 === 0 ? 4 : 0);
         met++;
       }
     }

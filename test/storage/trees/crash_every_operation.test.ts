@@ -10,29 +10,29 @@ import * as assert from 'uvu/assert';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { test } from '../../suite.ts';
-import { checkCut, checkFault, cutsOf, spreadOrder } from './crash_harness.ts';
+import { checkCrashPoint, checkFault, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
-import { chosen, PORT_SUBJECTS } from './subjects_here.ts';
+import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';
 import { TABLES_TREE } from './tables_subject.ts';
 import type { TreeSubject } from './tree_subject.ts';
 
-const CUTS = Number(process.env['KVORUM_CRASH_CUTS'] ?? 40);
+const CRASH_SAMPLES = Number(process.env['KVORUM_CRASH_CUTS'] ?? 40);
 const workload = new Workload(1, 9, 50);
 
-for (const subject of chosen(PORT_SUBJECTS)) {
+for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   const trial = { subject, options: subject.smallOptions, workload };
-  const cuts = await cutsOf(subject, subject.smallOptions, workload);
+  const cuts = await recordCrashPoints(subject, subject.smallOptions, workload);
 
   test(`${subject.name}: power cuts`, async () => {
     assert.ok(cuts.length > 20, `${cuts.length} operations: too few to show anything`);
-    for (const [i, at] of spreadOrder(cuts.length).slice(0, CUTS).entries())
-      await checkCut(trial, cuts[at - 1]!, LOSS_RULES[i % LOSS_RULES.length]!, i, i % 6 === 0 ? 3 : 0);
+    for (const [i, at] of spreadOrder(cuts.length).slice(0, CRASH_SAMPLES).entries())
+      await checkCrashPoint(trial, cuts[at - 1]!, LOSS_RULES[i % LOSS_RULES.length]!, i, i % 6 === 0 ? 3 : 0);
   });
 
   for (const fault of ['EIO', 'ENOSPC', 'power'] as const) {
     test(`${subject.name}: ${fault}`, async () => {
       for (const [i, at] of spreadOrder(cuts.length)
-        .slice(0, Math.ceil(CUTS / 5))
+        .slice(0, Math.ceil(CRASH_SAMPLES / 5))
         .entries())
         await checkFault(trial, fault, at, i);
     });
@@ -40,7 +40,7 @@ for (const subject of chosen(PORT_SUBJECTS)) {
 }
 
 /** Runs all power cuts against a tree whose disk acknowledges some operations without performing them. */
-async function cutsOnLazyDisk(lazy: Partial<Disk>): Promise<string> {
+async function crashWithSkippedOps(lazy: Partial<Disk>): Promise<string> {
   const subject: TreeSubject = {
     ...TABLES_TREE,
     open: (disk, path, ports, options) => {
@@ -55,8 +55,8 @@ async function cutsOnLazyDisk(lazy: Partial<Disk>): Promise<string> {
   };
   const trial = { subject, options: {}, workload };
   try {
-    for (const [i, cut] of (await cutsOf(subject, {}, workload)).entries())
-      for (const rule of LOSS_RULES) await checkCut(trial, cut, rule, i, 0);
+    for (const [i, cut] of (await recordCrashPoints(subject, {}, workload)).entries())
+      for (const rule of LOSS_RULES) await checkCrashPoint(trial, cut, rule, i, 0);
   } catch (error) {
     return String(error);
   }
@@ -64,8 +64,8 @@ async function cutsOnLazyDisk(lazy: Partial<Disk>): Promise<string> {
 }
 
 test('a tree that does not sync directories, or leaves files behind, is found out', async () => {
-  assert.match(await cutsOnLazyDisk({ syncDirectory: async () => undefined }), 'durable is');
-  assert.match(await cutsOnLazyDisk({ remove: async () => undefined }), 'files left behind');
+  assert.match(await crashWithSkippedOps({ syncDirectory: async () => undefined }), 'durable is');
+  assert.match(await crashWithSkippedOps({ remove: async () => undefined }), 'files left behind');
 });
 
 test.run();

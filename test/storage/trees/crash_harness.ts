@@ -19,7 +19,7 @@ import { writeRandom } from './random_records.ts';
 import { assertContent, ReadChecker, stateAt } from './tree_checks.ts';
 import { type OpenTree, TREE_PATH, type TreeOptions, type TreeSubject } from './tree_subject.ts';
 
-export interface Cut {
+export interface CrashPoint {
   /** The number of the operation that the crash prevents. */
   readonly at: number;
   readonly operation: string;
@@ -28,8 +28,8 @@ export interface Cut {
 }
 
 /** One in this many recoveries is followed by more writes. */
-const GO_ON_EVERY = 3;
-const NOTHING: Progress = { acknowledged: 0, begun: 0, compactions: [] };
+const CONTINUE_EVERY = 3;
+const NO_PROGRESS: Progress = { acknowledged: 0, begun: 0, compactions: [] };
 
 export async function freshDisk(): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
@@ -39,7 +39,7 @@ export async function freshDisk(): Promise<MemoryDisk> {
 }
 
 /** One incarnation of a tree. Ending it also stops its timers. */
-class Life {
+class Incarnation {
   readonly ports = new HarnessPorts();
   opened: OpenTree | undefined;
 
@@ -57,10 +57,14 @@ class Life {
 /**
  * Runs the workload and returns a crash point for every disk operation, including those of open and close.
  */
-export async function cutsOf(subject: TreeSubject, options: TreeOptions, workload: Workload): Promise<Cut[]> {
+export async function recordCrashPoints(
+  subject: TreeSubject,
+  options: TreeOptions,
+  workload: Workload,
+): Promise<CrashPoint[]> {
   const disk = await freshDisk();
-  const cuts: Cut[] = [];
-  let progress = NOTHING;
+  const cuts: CrashPoint[] = [];
+  let progress = NO_PROGRESS;
   disk.observer = {
     operation: (operation, path) =>
       cuts.push({
@@ -70,7 +74,7 @@ export async function cutsOf(subject: TreeSubject, options: TreeOptions, workloa
         progress,
       }),
   };
-  const life = new Life();
+  const life = new Incarnation();
   const opened = await life.open(subject, disk, options);
   await workload.run(subject, opened, (now) => {
     progress = now;
@@ -79,7 +83,7 @@ export async function cutsOf(subject: TreeSubject, options: TreeOptions, workloa
   return cuts;
 }
 
-export interface Trial {
+export interface CrashSetup {
   readonly subject: TreeSubject;
   readonly options: TreeOptions;
   readonly workload: Workload;
@@ -89,9 +93,9 @@ export interface Trial {
  * Simulates a power cut at a crash point and checks that all acknowledged data survives. `again` is the
  * number of second power cuts, spread over the recovery's operations. Returns the number of recoveries.
  */
-export async function checkCut(
-  trial: Trial,
-  cut: Cut,
+export async function checkCrashPoint(
+  trial: CrashSetup,
+  cut: CrashPoint,
   rule: LossRule,
   seed: number,
   again: number,
@@ -121,7 +125,7 @@ export async function checkCut(
  * fork of the disk from before each operation of the open.
  */
 async function recover(
-  trial: Trial,
+  trial: CrashSetup,
   disk: MemoryDisk,
   progress: Progress,
   seed: number,
@@ -130,7 +134,7 @@ async function recover(
   const { subject, options, workload } = trial;
   const forks: MemoryDisk[] = [];
   if (forking) disk.observer = { operation: () => forks.push(disk.fork()) };
-  const life = new Life();
+  const life = new Incarnation();
   const opened = await life.open(subject, disk, options);
   const { tree } = opened;
   const index = tree.durable?.index ?? 0;
@@ -145,20 +149,20 @@ async function recover(
   await opened.settled();
   disk.observer = undefined;
   assert.equal(await subject.strays(disk, TREE_PATH), [], 'files left behind');
-  if (seed % GO_ON_EVERY !== 0) {
+  if (seed % CONTINUE_EVERY !== 0) {
     await life.end();
     assert.equal(await subject.check(disk, TREE_PATH), [], 'the offline checker');
     return forks;
   }
-  await goOn(trial, disk, life, opened, model, compactRevision, index, seed);
+  await continueAfterRecovery(trial, disk, life, opened, model, compactRevision, index, seed);
   return forks;
 }
 
 /** Flushes, compacts, reads, closes, verifies and reopens the recovered tree. */
-async function goOn(
-  trial: Trial,
+async function continueAfterRecovery(
+  trial: CrashSetup,
   disk: MemoryDisk,
-  life: Life,
+  life: Incarnation,
   opened: OpenTree,
   before: RecordModel,
   compactedBefore: number,
@@ -176,13 +180,13 @@ async function goOn(
   }
   const compactRevision = Math.max(compactedBefore, model.revision - 3);
   tree.compact(compactRevision);
-  await new ReadChecker(tree, [model], compactRevision, random).checkSome(4);
+  await new ReadChecker(tree, [model], compactRevision, random).checkRandomReads(4);
   await tree.checkpoint();
   await opened.settled();
   await assertContent(tree, model, compactRevision, 'going on after the crash');
   await life.end();
   assert.equal(await subject.check(disk, TREE_PATH), [], 'the offline checker');
-  const next = new Life();
+  const next = new Incarnation();
   const again = await next.open(subject, disk, options);
   assert.equal(again.tree.durable, stateAt(index + 2));
   await assertContent(again.tree, model, compactRevision, 'opened once more');
@@ -198,14 +202,14 @@ export type Fault = 'EIO' | 'ENOSPC' | 'power';
  * The tree must report a clear error, never return wrong data, and close. It must reopen with all
  * acknowledged data, both after a process restart and after a power cut.
  */
-export async function checkFault(trial: Trial, fault: Fault, at: number, seed: number): Promise<void> {
+export async function checkFault(trial: CrashSetup, fault: Fault, at: number, seed: number): Promise<void> {
   const { subject, options, workload } = trial;
   const disk = await freshDisk();
   if (fault === 'EIO') disk.failAt(at);
   else if (fault === 'ENOSPC') disk.fillAt(at);
   else disk.crashAt(at);
-  let progress = NOTHING;
-  const life = new Life();
+  let progress = NO_PROGRESS;
+  const life = new Incarnation();
   try {
     try {
       const opened = await life.open(subject, disk, options);
@@ -213,10 +217,10 @@ export async function checkFault(trial: Trial, fault: Fault, at: number, seed: n
         progress = now;
       });
     } catch (error) {
-      assertClear(error);
+      assertExpectedError(error);
     }
-    if (life.opened !== undefined) await assertStillRight(trial, life.opened, progress, fault);
-    await life.end().catch(assertClear);
+    if (life.opened !== undefined) await assertReadsAfterFault(trial, life.opened, progress, fault);
+    await life.end().catch(assertExpectedError);
     const restarted = disk.fork();
     restarted.makeRoom();
     restarted.crash('none', () => 0);
@@ -235,10 +239,10 @@ export async function checkFault(trial: Trial, fault: Fault, at: number, seed: n
   }
 }
 
-const CLEAR = new Set(['NO_SPACE', 'IO', 'STORAGE_FAILED', 'CLOSED', 'UNAVAILABLE']);
+const EXPECTED_CODES = new Set(['NO_SPACE', 'IO', 'STORAGE_FAILED', 'CLOSED', 'UNAVAILABLE']);
 
-function assertClear(error: unknown): void {
-  const isClear = (error instanceof KvError || error instanceof DiskError) && CLEAR.has(error.code);
+function assertExpectedError(error: unknown): void {
+  const isClear = (error instanceof KvError || error instanceof DiskError) && EXPECTED_CODES.has(error.code);
   // Accept a corruption error caused by a failed read, but not one caused by wrong bytes.
   const isUnreadable = error instanceof KvError && error.details['diskError'] !== undefined;
   if (!isClear && !isUnreadable) throw error;
@@ -248,8 +252,8 @@ function assertClear(error: unknown): void {
  * Asserts that after a fault the tree either reports a failure or returns correct data, as of the last
  * acknowledged flush or the one in flight.
  */
-async function assertStillRight(
-  trial: Trial,
+async function assertReadsAfterFault(
+  trial: CrashSetup,
   { tree }: OpenTree,
   progress: Progress,
   fault: Fault,
@@ -268,7 +272,7 @@ async function assertStillRight(
       return;
     } catch (error) {
       if (fault === 'power' && error instanceof DiskError) return;
-      if (error instanceof KvError || error instanceof DiskError) return assertClear(error);
+      if (error instanceof KvError || error instanceof DiskError) return assertExpectedError(error);
       problems.push(String(error));
     }
   }

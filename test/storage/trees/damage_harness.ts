@@ -10,10 +10,10 @@ import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
 import { seeded } from '../../seeded.ts';
-import { type RecordModel, show } from '../record_model.ts';
+import { formatRecord, type RecordModel } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';
 import { HarnessPorts } from './harness_ports.ts';
-import { allVersions, assertAllowed, LAST_REVISION, scanToEnd } from './tree_checks.ts';
+import { allVersions, assertValidRecords, LAST_REVISION, scanToEnd } from './tree_checks.ts';
 import type { Section } from './tree_subject.ts';
 import { namesIn, TREE_PATH, type TreeOptions, type TreeSubject } from './tree_subject.ts';
 
@@ -44,7 +44,7 @@ export type Damage =
   | { readonly type: 'remove'; readonly file: string };
 
 /** The directory of a closed tree, with its expected contents. */
-export interface Specimen {
+export interface TreeImage {
   readonly subject: TreeSubject;
   readonly options: TreeOptions;
   readonly disk: MemoryDisk;
@@ -54,23 +54,23 @@ export interface Specimen {
   readonly files: ReadonlyMap<string, Uint8Array>;
 }
 
-async function filesBelow(disk: Disk, path: string, into: Map<string, Uint8Array>): Promise<void> {
+async function collectFiles(disk: Disk, path: string, into: Map<string, Uint8Array>): Promise<void> {
   for (const name of await namesIn(disk, path)) {
     const file = `${path}/${name}`;
     const isDirectory = await disk.list(file).then(
       () => true,
       () => false,
     );
-    if (isDirectory) await filesBelow(disk, file, into);
+    if (isDirectory) await collectFiles(disk, file, into);
     else into.set(file, await disk.readFile(file));
   }
 }
 
-export async function specimenOf(
+export async function buildTreeImage(
   subject: TreeSubject,
   options: TreeOptions,
   workload: Workload,
-): Promise<Specimen> {
+): Promise<TreeImage> {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/data');
   const ports = new HarnessPorts();
@@ -83,9 +83,9 @@ export async function specimenOf(
   await opened.tree.checkpoint();
   await opened.tree.close();
   ports.stop();
-  disk.crash('none', () => 0); // nothing on its way to the platter any more
+  disk.crash('none', () => 0); // No writes remain pending.
   const files = new Map<string, Uint8Array>();
-  await filesBelow(disk, TREE_PATH, files);
+  await collectFiles(disk, TREE_PATH, files);
   const index = progress.begun;
   const model = workload.history.modelAt(index);
   const compactRevision = workload.compactRevision(progress, index);
@@ -128,7 +128,7 @@ async function rewrite(disk: MemoryDisk, path: string, offset: number, bytes: Ui
 }
 
 /** Returns true for a CORRUPT error with a file and an offset. Throws for any other error. */
-function isTold(error: unknown): true {
+function assertCorruptError(error: unknown): true {
   if (!(error instanceof KvError) || error.code !== 'CORRUPT') throw error;
   const { file, offset } = error.details;
   assert.type(file, 'string', `CORRUPT names no file: ${error.message}`);
@@ -140,14 +140,14 @@ function isTold(error: unknown): true {
  * Reads all data through every read method. Returns the number of reads that reported corruption. Throws on
  * wrong data.
  */
-async function readEverything(specimen: Specimen, tree: Tree): Promise<number> {
+async function readEverything(specimen: TreeImage, tree: Tree): Promise<number> {
   const { model, compactRevision } = specimen;
   let told = 0;
   const attempt = async (read: () => Promise<void>): Promise<void> => {
     try {
       await read();
     } catch (error) {
-      if (isTold(error)) told++;
+      if (assertCorruptError(error)) told++;
     }
   };
   const keys = new Map<string, Uint8Array>();
@@ -156,11 +156,11 @@ async function readEverything(specimen: Specimen, tree: Tree): Promise<number> {
     for (const revision of [LAST_REVISION, compactRevision]) {
       await attempt(async () => {
         const answer = tree.get(key, revision);
-        const found = show(answer instanceof Promise ? await answer : answer);
+        const found = formatRecord(answer instanceof Promise ? await answer : answer);
         const wanted = model.get(key, revision);
         const mayBeGone = wanted !== undefined && wanted.flags !== 0 && wanted.modRevision <= compactRevision;
-        if (found !== show(wanted) && !(found === 'none' && mayBeGone))
-          throw new Error(`wrong data: got ${found}, expected ${show(wanted)}`);
+        if (found !== formatRecord(wanted) && !(found === 'none' && mayBeGone))
+          throw new Error(`wrong data: got ${found}, expected ${formatRecord(wanted)}`);
         if (found !== 'none') assert.ok(tree.mayContain(key), 'mayContain denies a key that is there');
       });
     }
@@ -177,14 +177,14 @@ async function readEverything(specimen: Specimen, tree: Tree): Promise<number> {
         keysOnly: false,
       };
       await attempt(async () => {
-        const found = (await scanToEnd(tree, request)).map(show);
-        const wanted = model.scan({ ...request, limit: 1e9 }).records.map(show);
+        const found = (await scanToEnd(tree, request)).map(formatRecord);
+        const wanted = model.scan({ ...request, limit: 1e9 }).records.map(formatRecord);
         assert.equal(found, wanted, 'wrong data in a scan');
       });
     }
   }
   const retained = model.retained(compactRevision);
-  await attempt(async () => assertAllowed(await allVersions(tree), model.records, retained, 'versions'));
+  await attempt(async () => assertValidRecords(await allVersions(tree), model.records, retained, 'versions'));
   await attempt(async () => {
     const snapshot = await tree.snapshot();
     const records: StoredRecord[] = [];
@@ -197,7 +197,7 @@ async function readEverything(specimen: Specimen, tree: Tree): Promise<number> {
     } finally {
       snapshot.release();
     }
-    assertAllowed(records, model.records, retained, 'snapshot');
+    assertValidRecords(records, model.records, retained, 'snapshot');
   });
   return told;
 }
@@ -215,7 +215,7 @@ export interface Outcome {
  * @throws on wrong data, an error other than CORRUPT, an oversized read, or corruption that the checker
  * misses.
  */
-export async function checkDamage(specimen: Specimen, damage: Damage): Promise<Outcome> {
+export async function checkDamage(specimen: TreeImage, damage: Damage): Promise<Outcome> {
   const { subject, options } = specimen;
   const ports = new HarnessPorts();
   try {
@@ -247,7 +247,7 @@ export async function checkDamage(specimen: Specimen, damage: Damage): Promise<O
 }
 
 async function openAndRead(
-  specimen: Specimen,
+  specimen: TreeImage,
   disk: MemoryDisk,
   ports: HarnessPorts,
   options: TreeOptions,
@@ -256,7 +256,7 @@ async function openAndRead(
   try {
     opened = await specimen.subject.open(disk, TREE_PATH, ports, options);
   } catch (error) {
-    return { refused: isTold(error), told: 0 };
+    return { refused: assertCorruptError(error), told: 0 };
   }
   try {
     return { refused: false, told: await readEverything(specimen, opened.tree) };
@@ -270,7 +270,7 @@ async function openAndRead(
  * boundary, and block-level and file-level faults.
  */
 export function damagesOf(
-  specimen: Specimen,
+  specimen: TreeImage,
   file: string,
   offsets: readonly number[],
   seed: number,
@@ -329,7 +329,7 @@ function swaps(file: string, bytes: Uint8Array, sections: readonly Section[]): D
  * Samples about `count` offsets: first those near the file's ends and section boundaries, then evenly spaced
  * ones. Returns all offsets if the file has at most `count` bytes.
  */
-export function stratified(bytes: Uint8Array, sections: readonly Section[], count: number): number[] {
+export function sampleOffsets(bytes: Uint8Array, sections: readonly Section[], count: number): number[] {
   const total = bytes.length;
   if (total <= count) return Array.from({ length: total }, (_, i) => i);
   const offsets = new Set<number>();

@@ -19,15 +19,15 @@ import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';
 import { seeded } from '../../seeded.ts';
 import { problemOf, writeValue } from './checksummed_values.ts';
-import { subjectsHere } from './subjects_here.ts';
+import { availableSubjects } from './subjects_here.ts';
 import type { OpenTree, TreeSubject } from './tree_subject.ts';
 
 const MIB = 1024 * 1024;
 const GIB = 1024 * MIB;
 const LAST_REVISION = Number.MAX_SAFE_INTEGER;
-const DEAD = 0x8000_0000;
+const DELETED_FLAG = 0x8000_0000;
 /** The number of past revisions that compaction retains. */
-const HISTORY = 10_000;
+const HISTORY_REVISIONS = 10_000;
 const MAX_PROBLEMS = 10;
 
 const { values: flags } = parseArgs({
@@ -42,7 +42,7 @@ const { values: flags } = parseArgs({
   },
 });
 
-function numberOf(name: 'gigabytes' | 'value-bytes' | 'memtable-mib' | 'seed', least: number): number {
+function numericFlag(name: 'gigabytes' | 'value-bytes' | 'memtable-mib' | 'seed', least: number): number {
   const value = Number(flags[name]);
   if (!(value >= least)) throw new Error(`--${name} is ${flags[name]}, allowed: a number from ${least}`);
   return value;
@@ -52,10 +52,10 @@ class LargeRun {
   readonly #subject: TreeSubject;
   readonly #path: string;
   readonly #valueBytes: number;
-  readonly #random = seeded(numberOf('seed', 0));
-  readonly #pool = new MemtablePool({ sizeBytes: numberOf('memtable-mib', 1) * MIB }, 2);
+  readonly #random = seeded(numericFlag('seed', 0));
+  readonly #pool = new MemtablePool({ sizeBytes: numericFlag('memtable-mib', 1) * MIB }, 2);
   readonly #disk = new NodeDisk();
-  /** The version of each key, with the `DEAD` bit set if the key is deleted. */
+  /** The version of each key, with the `DELETED_FLAG` bit set if the key is deleted. */
   readonly #versions: Uint32Array;
   #opened: OpenTree;
   #memtable = this.#pool.acquire();
@@ -68,7 +68,7 @@ class LargeRun {
   private constructor(subject: TreeSubject, path: string, keys: number, opened: OpenTree) {
     this.#subject = subject;
     this.#path = path;
-    this.#valueBytes = numberOf('value-bytes', 16);
+    this.#valueBytes = numericFlag('value-bytes', 16);
     this.#versions = new Uint32Array(keys);
     this.#opened = opened;
   }
@@ -89,7 +89,7 @@ class LargeRun {
     const seconds = (performance.now() - startedMs) / 1000;
     const written = this.#writtenBytes - writtenBefore;
     const amplification = written > 0 ? ((bytesToDisk() - diskBefore) / written).toFixed(2) : '-';
-    const onDisk = await sizeBelow(this.#path);
+    const onDisk = await directoryBytes(this.#path);
     console.log(
       `${name.padEnd(28)} ${seconds.toFixed(1).padStart(8)} s  ${(bytes / MIB / seconds).toFixed(0).padStart(6)} MiB/s  write amplification ${amplification}  on disk ${(onDisk / GIB).toFixed(2)} GiB, ${(onDisk / this.#liveBytes()).toFixed(2)} x the live data  rss ${(process.memoryUsage.rss() / MIB).toFixed(0)} MiB`,
     );
@@ -97,14 +97,14 @@ class LargeRun {
 
   #liveBytes(): number {
     let live = 0;
-    for (const version of this.#versions) if (version !== 0 && version < DEAD) live++;
+    for (const version of this.#versions) if (version !== 0 && version < DELETED_FLAG) live++;
     return Math.max(1, live * (this.#valueBytes + keyOf(0).length));
   }
 
   async write(id: number, dead = false): Promise<void> {
     const before = this.#versions[id]!;
-    const version = (before & ~DEAD) + 1;
-    this.#versions[id] = dead ? (version | DEAD) >>> 0 : version;
+    const version = (before & ~DELETED_FLAG) + 1;
+    this.#versions[id] = dead ? (version | DELETED_FLAG) >>> 0 : version;
     const value = new Uint8Array(dead ? 0 : this.#valueBytes);
     if (!dead) writeValue(value, id, version);
     const flags = dead ? FLAG_TOMBSTONE : 0;
@@ -120,13 +120,13 @@ class LargeRun {
     this.#memtable = this.#pool.acquire();
     const applied = { index: ++this.#index, term: 1, state: new Uint8Array(8) };
     const { tree } = this.#opened;
-    const compactRevision = Math.max(0, this.#revision - HISTORY);
+    const compactRevision = Math.max(0, this.#revision - HISTORY_REVISIONS);
     this.#flushing = (async () => {
       await tree.flush(new CompactedRun(memtable, compactRevision), applied);
       this.#pool.release(memtable);
       tree.compact(compactRevision);
     })();
-    this.#flushing.catch(() => undefined); // told by the next flush
+    this.#flushing.catch(() => undefined); // The next flush reports the error.
   }
 
   async finish(): Promise<void> {
@@ -143,7 +143,8 @@ class LargeRun {
     await this.#opened.tree.close();
     this.#opened = await this.#subject.open(this.#disk, join(this.#path, 'tree'), realPorts(), {});
     const index = this.#opened.tree.durable?.index;
-    if (index !== this.#index) this.#problem(`durable is ${index} after opening, flushed was ${this.#index}`);
+    if (index !== this.#index)
+      this.#reportProblem(`durable is ${index} after opening, flushed was ${this.#index}`);
   }
 
   async close(): Promise<void> {
@@ -206,7 +207,7 @@ class LargeRun {
 
   async check(): Promise<void> {
     for (const { file, offset, problem } of await this.#subject.check(this.#disk, join(this.#path, 'tree')))
-      this.#problem(`${file} at ${offset}: ${problem}`);
+      this.#reportProblem(`${file} at ${offset}: ${problem}`);
   }
 
   get writtenBytes(): number {
@@ -215,16 +216,16 @@ class LargeRun {
 
   #verify(id: number, record: StoredRecord | undefined): void {
     const version = this.#versions[id]!;
-    const isLive = version !== 0 && version < DEAD;
+    const isLive = version !== 0 && version < DELETED_FLAG;
     if (record === undefined) {
-      if (isLive) this.#problem(`key ${id}, version ${version}: not found`);
+      if (isLive) this.#reportProblem(`key ${id}, version ${version}: not found`);
       return;
     }
     const problem = isLive ? problemOf(record.value, id, version) : 'is there, but should not be';
-    if (problem !== undefined) this.#problem(`key ${id}, version ${version}: ${problem}`);
+    if (problem !== undefined) this.#reportProblem(`key ${id}, version ${version}: ${problem}`);
   }
 
-  #problem(text: string): void {
+  #reportProblem(text: string): void {
     if (++this.problems <= MAX_PROBLEMS) console.log(`WRONG: ${text}`);
   }
 }
@@ -242,7 +243,7 @@ function bytesToDisk(): number {
   return Number(/^wchar: (\d+)$/m.exec(readFileSync('/proc/self/io', 'utf8'))?.[1] ?? 0);
 }
 
-async function sizeBelow(path: string): Promise<number> {
+async function directoryBytes(path: string): Promise<number> {
   let total = 0;
   for (const entry of await readdir(path, { withFileTypes: true, recursive: true })) {
     if (!entry.isFile()) continue;
@@ -256,11 +257,11 @@ async function sizeBelow(path: string): Promise<number> {
 async function main(): Promise<number> {
   const { path } = flags;
   if (path === undefined) throw new Error('--path DIR is missing');
-  const subject = (await subjectsHere()).find(({ name }) => name.includes(flags.tree));
+  const subject = (await availableSubjects()).find(({ name }) => name.includes(flags.tree));
   if (subject === undefined) throw new Error(`there is no tree named ${flags.tree} here`);
   await mkdir(path); // must not be there yet: it is removed at the end
-  const total = numberOf('gigabytes', 0.01) * GIB;
-  const keys = Math.max(1, Math.floor((total * 0.4) / (numberOf('value-bytes', 16) + keyOf(0).length)));
+  const total = numericFlag('gigabytes', 0.01) * GIB;
+  const keys = Math.max(1, Math.floor((total * 0.4) / (numericFlag('value-bytes', 16) + keyOf(0).length)));
   const run = await LargeRun.create(subject, path, keys);
   const rest = Math.floor(keys * 0.5);
   console.log(`${subject.name}: ${keys} keys, ${(total / GIB).toFixed(2)} GiB to write`);

@@ -5,7 +5,7 @@
 import * as assert from 'uvu/assert';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { test } from '../../suite.ts';
-import { checkCut, cutsOf, spreadOrder } from './crash_harness.ts';
+import { checkCrashPoint, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
 import { runSeed } from './metamorphic_run.ts';
 import { TABLES_TREE } from './tables_subject.ts';
@@ -14,10 +14,10 @@ import type { TreeOptions, TreeSubject } from './tree_subject.ts';
 const KIB = 1024;
 const TABLE_BYTES = 10 * KIB;
 const SEEDS = 2;
-const CUTS = 15;
+const CRASH_SAMPLES = 15;
 
 /** The disk always reports just enough free space for one flush and two tables. */
-const LITTLE_ROOM: TreeSubject = {
+const LOW_SPACE_TREE: TreeSubject = {
   ...TABLES_TREE,
   name: 'tables tree with little room',
   randomOptions: (random): TreeOptions => ({
@@ -38,18 +38,18 @@ const LITTLE_ROOM: TreeSubject = {
 
 test('random programs agree with the model', async () => {
   for (let seed = 1; seed <= SEEDS; seed++)
-    await runSeed([LITTLE_ROOM], seed, { operations: 25, writes: 250, huge: false }, 2);
+    await runSeed([LOW_SPACE_TREE], seed, { operations: 25, writes: 250, huge: false }, 2);
 });
 
 test('a power cut in the middle of a compaction in parts loses nothing', async () => {
-  const options = LITTLE_ROOM.smallOptions;
+  const options = LOW_SPACE_TREE.smallOptions;
   const workload = new Workload(1, 12, 150);
-  const cuts = await cutsOf(LITTLE_ROOM, options, workload);
-  const whole = await cutsOf(TABLES_TREE, options, workload);
+  const cuts = await recordCrashPoints(LOW_SPACE_TREE, options, workload);
+  const whole = await recordCrashPoints(TABLES_TREE, options, workload);
   assert.is.not(cuts.length, whole.length, 'it works otherwise than with any room');
-  for (const [i, at] of spreadOrder(cuts.length).slice(0, CUTS).entries())
-    await checkCut(
-      { subject: LITTLE_ROOM, options, workload },
+  for (const [i, at] of spreadOrder(cuts.length).slice(0, CRASH_SAMPLES).entries())
+    await checkCrashPoint(
+      { subject: LOW_SPACE_TREE, options, workload },
       cuts[at - 1]!,
       LOSS_RULES[i % LOSS_RULES.length]!,
       i,

@@ -6,12 +6,12 @@
 import { firstSeed, timeBudgetMs } from '../../budget.ts';
 import { test } from '../../suite.ts';
 import { runSeed } from './metamorphic_run.ts';
-import { subjectsHere } from './subjects_here.ts';
+import { availableSubjects } from './subjects_here.ts';
 
 const BUDGET_MS = timeBudgetMs(20_000, 'KVORUM_TREE_MS');
 const FIRST_SEED = Number(process.env['KVORUM_TREE_SEED'] ?? firstSeed());
 
-for (const subject of await subjectsHere()) {
+for (const subject of await availableSubjects()) {
   test(`${subject.name}: long random programs agree with the model`, async () => {
     const until = performance.now() + BUDGET_MS;
     let seeds = 0;

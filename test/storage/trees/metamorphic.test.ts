@@ -10,13 +10,13 @@ import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
 import { type Operation, randomProgram, shrink } from './metamorphic_program.ts';
 import { runProgram, runSeed } from './metamorphic_run.ts';
-import { subjectsHere } from './subjects_here.ts';
+import { availableSubjects } from './subjects_here.ts';
 import { TABLES_TREE } from './tables_subject.ts';
 import type { TreeSubject } from './tree_subject.ts';
 
 const SEEDS = Number(process.env['KVORUM_TREE_SEEDS'] ?? 1);
 const SIZE = { operations: 25, writes: 250, huge: false };
-const subjects = await subjectsHere();
+const subjects = await availableSubjects();
 
 for (const subject of subjects) {
   test(`${subject.name}: random programs agree with the model`, async () => {

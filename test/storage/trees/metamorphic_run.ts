@@ -8,12 +8,12 @@ import { RecordModel } from '../record_model.ts';
 import { flushRecords } from './flush_runs.ts';
 import { type Operation, type ProgramSize, randomProgram, shrink } from './metamorphic_program.ts';
 import { writeRandom } from './random_records.ts';
-import { assertAllowed, assertContent, History, ReadChecker, stateAt } from './tree_checks.ts';
+import { assertContent, assertValidRecords, History, ReadChecker, stateAt } from './tree_checks.ts';
 import {
-  newPlace,
+  createTreeDirectory,
   type OpenTree,
+  type TreeDirectory,
   type TreeOptions,
-  type TreePlace,
   type TreeSubject,
 } from './tree_subject.ts';
 
@@ -29,7 +29,7 @@ interface HeldSnapshot {
 
 class ProgramRun {
   readonly #subject: TreeSubject;
-  readonly #place: TreePlace;
+  readonly #directory: TreeDirectory;
   readonly #options: TreeOptions;
   #open: OpenTree;
   readonly #history = new History();
@@ -39,14 +39,14 @@ class ProgramRun {
   #compactRevision = 0;
   #snapshots: HeldSnapshot[] = [];
 
-  private constructor(subject: TreeSubject, place: TreePlace, options: TreeOptions, open: OpenTree) {
+  private constructor(subject: TreeSubject, place: TreeDirectory, options: TreeOptions, open: OpenTree) {
     this.#subject = subject;
-    this.#place = place;
+    this.#directory = place;
     this.#options = options;
     this.#open = open;
   }
 
-  static async start(subject: TreeSubject, place: TreePlace, options: TreeOptions): Promise<ProgramRun> {
+  static async start(subject: TreeSubject, place: TreeDirectory, options: TreeOptions): Promise<ProgramRun> {
     return new ProgramRun(subject, place, options, await place.open(options));
   }
 
@@ -69,7 +69,7 @@ class ProgramRun {
       case 'reopen':
         return this.#reopen();
       case 'reads':
-        return this.#reads([this.#model], operation.seed, operation.rounds);
+        return this.#checkReads([this.#model], operation.seed, operation.rounds);
       case 'all':
         return assertContent(this.#open.tree, this.#model, this.#compactRevision, 'all');
       case 'snapshot':
@@ -96,9 +96,9 @@ class ProgramRun {
     await this.#open.tree.close();
   }
 
-  #reads(models: readonly RecordModel[], seed: number, rounds: number): Promise<void> {
+  #checkReads(models: readonly RecordModel[], seed: number, rounds: number): Promise<void> {
     const random = seeded(seed);
-    return new ReadChecker(this.#open.tree, models, this.#compactRevision, random).checkSome(rounds);
+    return new ReadChecker(this.#open.tree, models, this.#compactRevision, random).checkRandomReads(rounds);
   }
 
   async #flush(operation: Operation & { type: 'flush' }): Promise<void> {
@@ -110,7 +110,7 @@ class ProgramRun {
     const { tree } = this.#open;
     const flushing = flushRecords(tree, records, stateAt(this.#index), from, this.#compactRevision);
     let reading: Promise<void> = Promise.resolve();
-    if (operation.during > 0) reading = this.#reads([before, after], operation.seed, operation.during);
+    if (operation.during > 0) reading = this.#checkReads([before, after], operation.seed, operation.during);
     // Wait for both, so that neither causes an unhandled rejection.
     const [flushed, read] = await Promise.allSettled([flushing, reading]);
     if (flushed.status === 'rejected') throw flushed.reason;
@@ -119,14 +119,14 @@ class ProgramRun {
     this.#model = after;
     if (this.#subject.flushIsDurable)
       assert.equal(this.#open.tree.durable, stateAt(this.#index), 'durable after a flush');
-    if (operation.during > 0) await this.#reads([after], operation.seed + 1, 3);
+    if (operation.during > 0) await this.#checkReads([after], operation.seed + 1, 3);
   }
 
   async #reopen(): Promise<void> {
     for (const { snapshot } of this.#snapshots.splice(0)) snapshot.release();
     const { durable } = this.#open.tree;
     await this.#open.tree.close();
-    this.#open = await this.#place.open(this.#options);
+    this.#open = await this.#directory.open(this.#options);
     assert.equal(this.#open.tree.durable, durable, 'durable before closing and after opening');
     this.#index = durable?.index ?? 0;
     this.#history.rollBack(this.#index);
@@ -156,7 +156,7 @@ class ProgramRun {
     if (held === undefined) return;
     while (await nextPage(held, pageBytes));
     held.snapshot.release();
-    assertAllowed(held.seen, held.model.records, held.retained, 'snapshot');
+    assertValidRecords(held.seen, held.model.records, held.retained, 'snapshot');
   }
 
   async #install(operation: Operation & { type: 'install' }): Promise<void> {
@@ -206,7 +206,7 @@ export async function runProgram(
   options: TreeOptions,
   program: readonly Operation[],
 ): Promise<void> {
-  const place = await newPlace(subject);
+  const place = await createTreeDirectory(subject);
   let run: ProgramRun | undefined;
   let at = 0;
   try {

@@ -4,16 +4,17 @@ import { TABLES_TREE } from './tables_subject.ts';
 import { rocksDbSubject, type TreeSubject } from './tree_subject.ts';
 
 /** The trees that do all I/O through the Disk port, so that tests can inject crashes and corruption. */
-export const PORT_SUBJECTS: readonly TreeSubject[] = [TABLES_TREE];
+export const DISK_PORT_SUBJECTS: readonly TreeSubject[] = [TABLES_TREE];
 
 /** Returns the available trees. If KVORUM_TREE_ONLY is set, returns only those whose name contains it. */
-export async function subjectsHere(): Promise<TreeSubject[]> {
+export async function availableSubjects(): Promise<TreeSubject[]> {
   const binding = await loadOrSkip();
-  const all = binding === undefined ? [...PORT_SUBJECTS] : [...PORT_SUBJECTS, rocksDbSubject(binding)];
-  return chosen(all);
+  const all =
+    binding === undefined ? [...DISK_PORT_SUBJECTS] : [...DISK_PORT_SUBJECTS, rocksDbSubject(binding)];
+  return selectedSubjects(all);
 }
 
-export function chosen(subjects: readonly TreeSubject[]): TreeSubject[] {
+export function selectedSubjects(subjects: readonly TreeSubject[]): TreeSubject[] {
   const word = process.env['KVORUM_TREE_ONLY'];
   return subjects.filter(({ name }) => word === undefined || name.includes(word));
 }

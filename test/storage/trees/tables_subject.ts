@@ -10,7 +10,7 @@ import { namesIn, pick } from './tree_subject.ts';
 
 const KIB = 1024;
 
-const SMALL: Partial<TablesTreeSettings> = {
+const SMALL_SETTINGS: Partial<TablesTreeSettings> = {
   blockSizeBytes: 512,
   tableSizeBytes: 10 * KIB,
   blockCacheBytes: 16 * KIB,
@@ -36,7 +36,7 @@ export const TABLES_TREE: TreeSubject = {
   name: 'tables tree',
   flushIsDurable: true,
   disk: 'port',
-  smallOptions: SMALL as TreeOptions,
+  smallOptions: SMALL_SETTINGS as TreeOptions,
   randomOptions: randomSettings,
   async open(disk, path, ports, options) {
     const tree = await TablesTree.open({ disk, path, ports, settings: options });

@@ -17,7 +17,7 @@ import {
 } from '../../../src/record.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
 import { bytes } from '../../bytes.ts';
-import { RecordModel, show, showAll } from '../record_model.ts';
+import { formatRecord, formatRecords, RecordModel } from '../record_model.ts';
 import { keyNear } from './random_records.ts';
 
 export const LAST_REVISION = Number.MAX_SAFE_INTEGER;
@@ -73,7 +73,7 @@ export class History {
  * Passes a read's result to `take` before other code can run, because its records may be views of reused
  * memory.
  */
-async function answered<T, R>(answer: MaybePromise<T>, take: (value: T) => R): Promise<R> {
+async function mapResult<T, R>(answer: MaybePromise<T>, take: (value: T) => R): Promise<R> {
   return answer instanceof Promise ? take(await answer) : take(answer);
 }
 
@@ -92,7 +92,7 @@ export async function scanToEnd(tree: Tree, request: ScanRequest, now = false): 
     const page =
       now && tree.scanNow !== undefined
         ? copyPage(tree.scanNow(rest))
-        : await answered(tree.scan(rest), copyPage);
+        : await mapResult(tree.scan(rest), copyPage);
     assert.ok(page.records.length <= request.limit, `${page.records.length} records, limit ${request.limit}`);
     records.push(...page.records);
     if (!page.more) return records;
@@ -108,7 +108,7 @@ export async function versionsToEnd(tree: Tree, request: VersionsRequest): Promi
   const records: StoredRecord[] = [];
   let rest = request;
   for (let pages = 0; pages < MAX_PAGES; pages++) {
-    const page = await answered(tree.versions(rest), copyPage);
+    const page = await mapResult(tree.versions(rest), copyPage);
     assert.ok(page.records.length <= request.limit, `${page.records.length} records, limit ${request.limit}`);
     records.push(...page.records);
     if (!page.more) return records;
@@ -128,7 +128,7 @@ export async function allVersions(
   return versionsToEnd(tree, { ...bounds, minRevision: 0, maxRevision: LAST_REVISION });
 }
 
-function sameLists(actual: string[], expected: string[], what: string): void {
+function assertSameLists(actual: string[], expected: string[], what: string): void {
   if (actual.length === expected.length && actual.every((line, i) => line === expected[i])) return;
   const at = actual.findIndex((line, i) => line !== expected[i]);
   const from = at < 0 ? Math.min(actual.length, expected.length) : at;
@@ -144,7 +144,7 @@ const clip = (line: string | undefined): string =>
  * Asserts that `actual` is a valid compaction result: it is sorted, a subset of `written` and a superset of
  * `retained`.
  */
-export function assertAllowed(
+export function assertValidRecords(
   actual: readonly StoredRecord[],
   written: readonly StoredRecord[],
   retained: readonly StoredRecord[],
@@ -152,12 +152,14 @@ export function assertAllowed(
 ): void {
   for (let i = 1; i < actual.length; i++)
     if (compareRecords(actual[i - 1]!, actual[i]!) >= 0)
-      throw new Error(`${what}: out of order: ${clip(show(actual[i - 1]))}, then ${clip(show(actual[i]))}`);
-  const known = new Set(showAll(written));
-  const present = new Set(showAll(actual));
+      throw new Error(
+        `${what}: out of order: ${clip(formatRecord(actual[i - 1]))}, then ${clip(formatRecord(actual[i]))}`,
+      );
+  const known = new Set(formatRecords(written));
+  const present = new Set(formatRecords(actual));
   for (const line of present)
     if (!known.has(line)) throw new Error(`${what}: was never written: ${clip(line)}`);
-  for (const line of showAll(retained))
+  for (const line of formatRecords(retained))
     if (!present.has(line)) throw new Error(`${what}: is lost: ${clip(line)}`);
 }
 
@@ -168,7 +170,12 @@ export async function assertContent(
   compactRevision: number,
   what: string,
 ): Promise<void> {
-  assertAllowed(await allVersions(tree), model.records, model.retained(compactRevision), `${what}, versions`);
+  assertValidRecords(
+    await allVersions(tree),
+    model.records,
+    model.retained(compactRevision),
+    `${what}, versions`,
+  );
   for (const reverse of [false, true]) {
     const request = {
       start: NO_KEY,
@@ -179,8 +186,12 @@ export async function assertContent(
       maxBytes: LAST_REVISION,
       keysOnly: false,
     };
-    const expected = showAll(model.scan(request).records);
-    sameLists(showAll(await scanToEnd(tree, request)), expected, `${what}, scan ${reverse ? 'down' : 'up'}`);
+    const expected = formatRecords(model.scan(request).records);
+    assertSameLists(
+      formatRecords(await scanToEnd(tree, request)),
+      expected,
+      `${what}, scan ${reverse ? 'down' : 'up'}`,
+    );
   }
 }
 
@@ -201,7 +212,7 @@ export class ReadChecker {
     this.#random = random;
   }
 
-  async checkSome(rounds: number): Promise<void> {
+  async checkRandomReads(rounds: number): Promise<void> {
     for (let i = 0; i < rounds; i++) {
       await this.#get();
       await this.#get();
@@ -224,7 +235,7 @@ export class ReadChecker {
   }
 
   /** Returns whether compaction is allowed to drop the record. */
-  #mayBeGone(record: StoredRecord): boolean {
+  #isDroppable(record: StoredRecord): boolean {
     return isTombstone(record) && record.modRevision <= this.#compactRevision;
   }
 
@@ -236,16 +247,17 @@ export class ReadChecker {
     // The same applies to `getNow`, if the tree supports it.
     const now = this.#tree.getNow !== undefined && this.#random() < 0.4;
     const found = now
-      ? show(this.#tree.getNow?.(key, revision))
-      : await answered(this.#tree.get(key, revision), show);
+      ? formatRecord(this.#tree.getNow?.(key, revision))
+      : await mapResult(this.#tree.get(key, revision), formatRecord);
     const isRight = wanted.some(
       (record) =>
-        show(record) === found || (found === 'none' && record !== undefined && this.#mayBeGone(record)),
+        formatRecord(record) === found ||
+        (found === 'none' && record !== undefined && this.#isDroppable(record)),
     );
     const where = `get ${Buffer.from(key.subarray(0, 80)).toString('latin1')} at ${revision}`;
     if (!isRight)
       throw new Error(
-        `${where}:\n  got      ${clip(found)}\n  expected ${wanted.map((r) => clip(show(r))).join(' or ')}`,
+        `${where}:\n  got      ${clip(found)}\n  expected ${wanted.map((r) => clip(formatRecord(r))).join(' or ')}`,
       );
     if (found !== 'none')
       assert.ok(this.#tree.mayContain(key), `${where}: it is here, but mayContain says no`);
@@ -275,21 +287,21 @@ export class ReadChecker {
     // During a flush, successive pages may see different states, so compare only one page with the models.
     if (this.#models.length > 1) return this.#singlePage(request, whole, where);
     const kept = (records: readonly StoredRecord[]): string[] =>
-      showAll(records.filter((record) => !this.#mayBeGone(record)));
+      formatRecords(records.filter((record) => !this.#isDroppable(record)));
     const pages = await scanToEnd(this.#tree, request, random() < 0.4);
-    sameLists(kept(pages), kept(this.#models[0]!.scan(whole).records), where);
+    assertSameLists(kept(pages), kept(this.#models[0]!.scan(whole).records), where);
   }
 
   async #singlePage(request: ScanRequest, whole: ScanRequest, where: string): Promise<void> {
-    const page = await answered(this.#tree.scan(request), copyPage);
+    const page = await mapResult(this.#tree.scan(request), copyPage);
     const problems: string[] = [];
     for (const model of this.#models) {
       let all = model.scan(whole).records;
-      if (request.tombstones === true) all = all.filter((record) => !this.#mayBeGone(record));
-      const seen = page.records.filter((record) => !this.#mayBeGone(record));
+      if (request.tombstones === true) all = all.filter((record) => !this.#isDroppable(record));
+      const seen = page.records.filter((record) => !this.#isDroppable(record));
       const expected = page.more ? all.slice(0, seen.length) : all;
       try {
-        sameLists(showAll(seen), showAll(expected), where);
+        assertSameLists(formatRecords(seen), formatRecords(expected), where);
         return;
       } catch (error) {
         problems.push(String(error));
@@ -318,7 +330,7 @@ export class ReadChecker {
     const records = await versionsToEnd(this.#tree, request);
     const kept = new Set(this.#models[0]!.retained(this.#compactRevision));
     const required = this.#models[0]!.versions(whole).records.filter((record) => kept.has(record));
-    assertAllowed(records, model.versions(whole).records, required, `versions ${describe(request)}`);
+    assertValidRecords(records, model.versions(whole).records, required, `versions ${describe(request)}`);
   }
 }
 

@@ -94,13 +94,13 @@ export async function namesIn(disk: Disk, path: string): Promise<string[]> {
 }
 
 /** A directory in which one tree can be opened and reopened. */
-export interface TreePlace {
+export interface TreeDirectory {
   open(options: TreeOptions): Promise<OpenTree>;
   dispose(): Promise<void>;
 }
 
-export async function newPlace(subject: TreeSubject): Promise<TreePlace> {
-  if (subject.disk === 'port') return memoryPlace(subject, new MemoryDisk());
+export async function createTreeDirectory(subject: TreeSubject): Promise<TreeDirectory> {
+  if (subject.disk === 'port') return memoryTreeDirectory(subject, new MemoryDisk());
   const directory = await mkdtemp(join(tmpdir(), 'kvorum-trees-'));
   const disk = new NodeDisk();
   return {
@@ -109,7 +109,7 @@ export async function newPlace(subject: TreeSubject): Promise<TreePlace> {
   };
 }
 
-export function memoryPlace(subject: TreeSubject, disk: MemoryDisk): TreePlace {
+export function memoryTreeDirectory(subject: TreeSubject, disk: MemoryDisk): TreeDirectory {
   let ports = new HarnessPorts();
   return {
     open: (options) => {

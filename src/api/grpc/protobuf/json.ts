@@ -108,7 +108,7 @@ export function fromJson(type: AnyMessageType, json: unknown, depth = 0): Generi
     const field = type.fields.find((one) => one.name === name || camelCase(one.name) === name);
     // Ignore unknown fields for forward compatibility, as the binary format does.
     if (field === undefined || value === null) continue;
-    for (const rival of field.rivals) message[rival] = undefined;
+    for (const rival of field.oneofSiblings) message[rival] = undefined;
     message[field.name] = fieldFromJson(field, value, depth);
   }
   return message;

@@ -72,7 +72,7 @@ interface NamedField extends Field<unknown> {
   readonly name: string;
   readonly tag: number;
   /** Names of the other fields in the same oneof group. */
-  readonly rivals: readonly string[];
+  readonly oneofSiblings: readonly string[];
 }
 
 /** The untyped view of a message type, used for JSON, descriptors and nested messages. */
@@ -102,7 +102,7 @@ export class MessageType<T extends object> implements AnyMessageType {
       ...field,
       name: fieldName,
       tag: (field.number << 3) | wireTypeOf(field),
-      rivals: entries
+      oneofSiblings: entries
         .filter(([other, { oneof }]) => oneof !== undefined && oneof === field.oneof && other !== fieldName)
         .map(([other]) => other),
     }));
@@ -142,7 +142,8 @@ export class MessageType<T extends object> implements AnyMessageType {
       if (tag >>> 3 === 0) throw malformedMessage('field 0');
       if (field === undefined) reader.skip(tag & 7);
       else if (tag === field.tag) {
-        if (field.rivals.length > 0) for (const rival of field.rivals) message[rival] = undefined;
+        if (field.oneofSiblings.length > 0)
+          for (const rival of field.oneofSiblings) message[rival] = undefined;
         const value = readValue(reader, field, depth);
         if (field.repeated) listOf(message, field.name).push(value);
         else message[field.name] = value;

@@ -68,7 +68,7 @@ export const KEY_ROUTES: readonly Route[] = [
     summary: 'Lists keys in order, page by page; or reads the one that is named.',
     query: { ...KEY_IN_QUERY, ...PAGE_QUERY },
     headers: READ_CONDITIONS,
-    answers: [
+    responses: [
       {
         status: 200,
         description: 'A page; or the value of the key',
@@ -108,7 +108,7 @@ function readRoute(method: Method, { path, inPath, inQuery }: KeyLocation): Rout
     inPath,
     query: { ...inQuery, ...READ_QUERY },
     headers: READ_CONDITIONS,
-    answers: [
+    responses: [
       {
         status: 200,
         description: 'The value; as JSON with all there is to the key',

@@ -14,7 +14,7 @@ export const SNAPSHOT_ROUTE: Route = route({
   method: 'GET',
   path: '/v1/snapshot',
   summary: 'Downloads the whole store, for `kvorum restore`.',
-  answers: [{ status: 200, description: 'The snapshot', content: { [BYTES_TYPE]: undefined } }],
+  responses: [{ status: 200, description: 'The snapshot', content: { [BYTES_TYPE]: undefined } }],
   handle: sendSnapshot,
 });
 

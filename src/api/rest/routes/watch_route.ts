@@ -39,7 +39,7 @@ export const WATCH_ROUTE: Route = route({
   summary: 'Sends changes as they happen: one message for each revision.',
   query: WATCH_QUERY,
   headers: RESUME_HEADERS,
-  answers: [{ status: 200, description: 'Server-sent events', content: { [STREAM_TYPE]: undefined } }],
+  responses: [{ status: 200, description: 'Server-sent events', content: { [STREAM_TYPE]: undefined } }],
   handle: sendChanges,
 });
 

@@ -88,7 +88,7 @@ export interface ResponseSpec {
 export interface Route extends Description {
   readonly parameters: { readonly path: Shape; readonly query: Shape; readonly header: Shape };
   readonly body: z.ZodType | undefined;
-  readonly answers: readonly ResponseSpec[];
+  readonly responses: readonly ResponseSpec[];
   /** @throws KvError, HttpProblem */
   run(incoming: RoutedRequest): Promise<void>;
 }
@@ -101,16 +101,16 @@ export function route<
   Body = undefined,
 >(
   definition: Definition<Path, Query, Headers, Body> & {
-    readonly answers: readonly ResponseSpec[];
+    readonly responses: readonly ResponseSpec[];
     handle(call: Call<Path, Query, Headers, Body>): Promise<void>;
   },
 ): Route {
-  const { inPath, query, headers, body, answers, handle, ...description } = definition;
+  const { inPath, query, headers, body, responses, handle, ...description } = definition;
   return {
     ...description,
     parameters: { path: inPath ?? {}, query: query ?? {}, header: headers ?? {} },
     body,
-    answers,
+    responses,
     run: (incoming) => {
       const { door, path, request, answer, options, id } = incoming;
       return handle({
@@ -147,7 +147,7 @@ export function jsonRoute<
   const { answer: schema, answerHeaders, handle, ...rest } = definition;
   return route({
     ...rest,
-    answers: [{ status: 200, description: 'Done', content: { [JSON_TYPE]: schema } }],
+    responses: [{ status: 200, description: 'Done', content: { [JSON_TYPE]: schema } }],
     handle: async (call: Call<Path, Query, Headers, Body>) => {
       const payload = await handle(call);
       call.answer.send(200, JSON_TYPE, JSON.stringify(payload), answerHeaders?.(payload));

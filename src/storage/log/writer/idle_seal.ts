@@ -12,7 +12,7 @@ const IDLE_MS = 1000;
 export interface SealableLog {
   readonly endPosition: number;
   /** True if a new commit index has not been written yet. */
-  readonly owesCommit: boolean;
+  readonly hasUnwrittenCommit: boolean;
   /** True while batches are queued or the log is being reset. */
   readonly isBusy: boolean;
   readonly failure: unknown;
@@ -59,7 +59,7 @@ export class IdleSeal {
   #checkIdle(): void {
     const log = this.#log;
     const position = log.endPosition;
-    if (log.failure !== undefined || (position === this.#sealedPosition && !log.owesCommit)) return;
+    if (log.failure !== undefined || (position === this.#sealedPosition && !log.hasUnwrittenCommit)) return;
     if (position !== this.#seenPosition || log.isBusy) {
       this.#seenPosition = position;
       this.arm();

@@ -122,7 +122,7 @@ export class LogWriter implements SealableLog {
     this.#seal.arm();
   }
 
-  get owesCommit(): boolean {
+  get hasUnwrittenCommit(): boolean {
     return this.#commitPending;
   }
 

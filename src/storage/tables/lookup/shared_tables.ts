@@ -13,7 +13,7 @@ const FILL_POLL_MS = 10;
 const MAX_FILL_BLOCKS = 128;
 
 interface Reader {
-  readonly place: ReaderSlot;
+  readonly slot: ReaderSlot;
   /** Number of this reader's cache fill requests consumed so far. */
   seen: number;
 }
@@ -34,19 +34,19 @@ export class SharedTables implements SharedTree {
 
   addReader(): SharedTreeSlot {
     const { memory } = this.#set;
-    const place = memory.addReader();
-    this.#readers.set(place.reader, { place, seen: this.#fillRequestCount(place) });
+    const slot = memory.addReader();
+    this.#readers.set(slot.reader, { slot, seen: this.#fillRequestCount(slot) });
     this.#timer ??= this.#timers.every(FILL_POLL_MS, () => {
       if (!this.#fillScheduled) this.#fillCache();
     });
-    return { memory: memory.memory, ...place, directory: this.#directory };
+    return { memory: memory.memory, ...slot, directory: this.#directory };
   }
 
   removeReader({ reader }: SharedTreeSlot): void {
     const registered = this.#readers.get(reader);
     if (registered === undefined) return;
     this.#readers.delete(reader);
-    this.#set.memory.removeReader(registered.place);
+    this.#set.memory.removeReader(registered.slot);
     if (this.#readers.size === 0) this.close();
   }
 
@@ -56,18 +56,18 @@ export class SharedTables implements SharedTree {
     this.#timer = undefined;
   }
 
-  #fillRequestCount(place: ReaderSlot): number {
-    return Atomics.load(this.#set.memory.u32, (place.scratch + SCRATCH_FILL_RING) >>> 2);
+  #fillRequestCount(slot: ReaderSlot): number {
+    return Atomics.load(this.#set.memory.u32, (slot.scratch + SCRATCH_FILL_RING) >>> 2);
   }
 
   #fillCache(): void {
     const { cachedBlocks } = this.#set.stats();
     let left = MAX_FILL_BLOCKS;
     for (const reader of this.#readers.values()) {
-      const requestCount = this.#fillRequestCount(reader.place);
+      const requestCount = this.#fillRequestCount(reader.slot);
       // Skip requests that the ring has overwritten. The reader repeats them on its next miss.
       let waiting = Math.min((requestCount - reader.seen) >>> 0, FILL_RING_SLOTS);
-      const ring = ((reader.place.scratch + SCRATCH_FILL_RING) >>> 2) + 1;
+      const ring = ((reader.slot.scratch + SCRATCH_FILL_RING) >>> 2) + 1;
       for (; waiting > 0 && left > 0; waiting--, left--)
         this.#set.prefetchBlock(
           Atomics.load(this.#set.memory.u32, ring + (((requestCount - waiting) >>> 0) % FILL_RING_SLOTS)),

@@ -199,7 +199,7 @@ class KvMethods {
     }
     const { records, more, count, revision: told } = result;
     if (canStream && more && records.length < limit)
-      return streamRange({ revision: revision || told, told, count });
+      return streamRange({ revision: revision || told, headerRevision: told, count });
     return { header: header(told), kvs: records.map((record) => keyValueOf(record)), more, count };
   }
 

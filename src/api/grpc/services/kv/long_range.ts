@@ -20,7 +20,7 @@ export interface PriorRead {
   /** The revision at which the range was read. */
   readonly revision: number;
   /** The revision to report in the response header. */
-  readonly told: number;
+  readonly headerRevision: number;
   readonly count: number;
 }
 
@@ -59,10 +59,11 @@ export class LongRange {
       if (matched > maxRecords && prior !== undefined) break;
     }
     if (listBytes > MAX_MESSAGE_BYTES - SCRATCH_BYTES) throw etcdError('RequestTooLarge');
-    const told = prior?.told ?? (revision === 0 ? readAt : this.#service.summary().revision);
+    const headerRevision =
+      prior?.headerRevision ?? (revision === 0 ? readAt : this.#service.summary().revision);
     return new LargeResponse({
       head: RangeResponse.create({
-        header: header(told),
+        header: header(headerRevision),
         more: matched > maxRecords,
         count: prior?.count ?? seen,
       }),

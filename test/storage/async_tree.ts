@@ -12,7 +12,7 @@ import {
 } from '../../src/record.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../../src/storage/tree.ts';
 
-export class LateTree implements Tree {
+export class AsyncTree implements Tree {
   readonly kind = 'tables';
   readonly synchronous = false;
   /** Number of `get` calls. */
@@ -35,7 +35,7 @@ export class LateTree implements Tree {
 
   get(key: Uint8Array, revision: number): Promise<StoredRecord | undefined> {
     this.gets++;
-    return later(async () => {
+    return inNextTurn(async () => {
       const record = await this.#tree.get(key, revision);
       return record === undefined ? undefined : copyRecord(record);
     });
@@ -46,11 +46,11 @@ export class LateTree implements Tree {
   }
 
   scan(request: ScanRequest): Promise<ScanPage> {
-    return later(async () => smallPage(await this.#tree.scan(request)));
+    return inNextTurn(async () => smallPage(await this.#tree.scan(request)));
   }
 
   versions(request: VersionsRequest): Promise<ScanPage> {
-    return later(async () => smallPage(await this.#tree.versions(request)));
+    return inNextTurn(async () => smallPage(await this.#tree.versions(request)));
   }
 
   async flush(run: Run, applied: AppliedState): Promise<void> {
@@ -95,32 +95,32 @@ export class LateTree implements Tree {
  * An asynchronous tree that also supports blocking reads, like Kvorum's own tables when their files are not
  * cached.
  */
-export class ColdTree extends LateTree {
+export class ColdTree extends AsyncTree {
   readonly getNow: (key: Uint8Array, revision: number) => StoredRecord | undefined;
   scanNow: (request: ScanRequest) => ScanPage;
   /** Number of blocking reads. */
-  readsNow = 0;
+  blockingReads = 0;
   /** Key and value bytes: the total of all asynchronous scans, and the largest page of a blocking scan. */
-  bytesAhead = 0;
-  largestPageNow = 0;
+  prefetchedBytes = 0;
+  maxBlockingPageBytes = 0;
 
   constructor(tree: Tree) {
     super(tree);
     this.getNow = (key, revision) => {
-      this.readsNow++;
+      this.blockingReads++;
       return tree.getNow!(key, revision);
     };
     this.scanNow = (request) => {
-      this.readsNow++;
+      this.blockingReads++;
       const page = tree.scanNow!(request);
-      this.largestPageNow = Math.max(this.largestPageNow, bytesOf(page));
+      this.maxBlockingPageBytes = Math.max(this.maxBlockingPageBytes, bytesOf(page));
       return page;
     };
   }
 
   override async scan(request: ScanRequest): Promise<ScanPage> {
     const page = await super.scan(request);
-    this.bytesAhead += bytesOf(page);
+    this.prefetchedBytes += bytesOf(page);
     return page;
   }
 }
@@ -130,7 +130,7 @@ function bytesOf({ records }: ScanPage): number {
 }
 
 /** Runs `ask` in the next event loop turn. */
-async function later<T>(ask: () => Promise<T>): Promise<T> {
+async function inNextTurn<T>(ask: () => Promise<T>): Promise<T> {
   await new Promise((resolve) => setImmediate(resolve));
   return ask();
 }

@@ -19,9 +19,9 @@ export async function printEntries(
 
 export function entryJson(entry: KeyEntry<Uint8Array | undefined>): Record<string, unknown> {
   const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
-  const shownValue = value === undefined ? undefined : displayBytes(value);
-  const numbers = { createRevision, modRevision, version, expiresAtMs };
-  return { key: displayBytes(key), value: shownValue, ...numbers, lease: lease?.toString() };
+  const displayValue = value === undefined ? undefined : displayBytes(value);
+  const metadata = { createRevision, modRevision, version, expiresAtMs };
+  return { key: displayBytes(key), value: displayValue, ...metadata, lease: lease?.toString() };
 }
 
 export function eventLine({ type, key, value, revision }: WatchEvent): string {
@@ -30,6 +30,6 @@ export function eventLine({ type, key, value, revision }: WatchEvent): string {
 
 export function eventJson(event: WatchEvent): Record<string, unknown> {
   const { type, key, value, revision, createRevision, version } = event;
-  const shownValue = value === undefined ? undefined : displayBytes(value);
-  return { type, key: displayBytes(key), value: shownValue, revision, createRevision, version };
+  const displayValue = value === undefined ? undefined : displayBytes(value);
+  return { type, key: displayBytes(key), value: displayValue, revision, createRevision, version };
 }

@@ -2,13 +2,13 @@
 
 import * as assert from 'uvu/assert';
 import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';
-import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_words.ts';
+import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_parser.ts';
 import { parseMember } from '../../src/cli/serve.ts';
 import { displayBytes, table } from '../../src/cli/terminal/output.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
 
-function refused(run: () => unknown, code: KvError['code'], text: string): void {
+function assertRejected(run: () => unknown, code: KvError['code'], text: string): void {
   try {
     run();
   } catch (error) {
@@ -28,7 +28,7 @@ test('words are split at white space; quotes hold them together, a backslash tak
   assert.equal(splitWords('put a ""'), ['put', 'a', '']);
   assert.equal(splitWords('put a x"y z"'), ['put', 'a', 'xy z']);
   assert.equal(splitWords(''), []);
-  refused(() => splitWords('put a "b'), 'INVALID_ARGUMENT', 'quote is not closed');
+  assertRejected(() => splitWords('put a "b'), 'INVALID_ARGUMENT', 'quote is not closed');
 });
 
 test('each kind of condition becomes its compare', () => {
@@ -60,11 +60,11 @@ test('what is no condition is refused', () => {
     'exists range a',
     'size a = 1',
   ]) {
-    refused(() => parseCondition(text), 'INVALID_ARGUMENT', JSON.stringify(text));
+    assertRejected(() => parseCondition(text), 'INVALID_ARGUMENT', JSON.stringify(text));
   }
   for (const lease of ['-1', '99999999999999999999', '0xg'])
-    refused(() => parseCondition(`lease a = ${lease}`), 'INVALID_ARGUMENT', JSON.stringify(lease));
-  refused(() => parseCondition('version a = many'), 'INVALID_ARGUMENT', '"many"');
+    assertRejected(() => parseCondition(`lease a = ${lease}`), 'INVALID_ARGUMENT', JSON.stringify(lease));
+  assertRejected(() => parseCondition('version a = many'), 'INVALID_ARGUMENT', '"many"');
 });
 
 test('each operation is understood, and what is none is refused', () => {
@@ -135,7 +135,7 @@ test('each operation is understood, and what is none is refused', () => {
     'txn also "get a"',
   ]) {
     const named = /=0$/.test(text) ? '"0"' : JSON.stringify(text);
-    refused(() => parseOperation(text), 'INVALID_ARGUMENT', named);
+    assertRejected(() => parseOperation(text), 'INVALID_ARGUMENT', named);
   }
 });
 
@@ -146,20 +146,24 @@ test('a founder is ID=PEER/CLIENT', () => {
     clientAddress: 'db1:7400',
   });
   for (const text of ['', '1', 'a=h:1/h:2', '1=h:1', '1=h/h:2'])
-    refused(() => parseMember(text), 'CONFIG_INVALID', text);
+    assertRejected(() => parseMember(text), 'CONFIG_INVALID', text);
 });
 
 test('endpoints are HOST:PORT, IPv6 in brackets', () => {
   assert.equal(endpointsOf({ endpoints: 'a:1, [::1]:2' }), ['a:1', '[::1]:2']);
   for (const text of ['', 'a', 'a:', ':1', 'a:1,', '::1:2'])
-    refused(() => endpointsOf({ endpoints: text }), 'INVALID_ARGUMENT', 'HOST:PORT');
+    assertRejected(() => endpointsOf({ endpoints: text }), 'INVALID_ARGUMENT', 'HOST:PORT');
 });
 
 test('numbers are whole, in range, and named when they are not', () => {
   assert.is(positiveInteger('--limit', '5'), 5);
   assert.is(positiveInteger('--limit', '0', 0), 0);
   for (const text of ['', ' ', '0', '-1', '1.5', 'x', '99999999999999999999'])
-    refused(() => positiveInteger('--limit', text), 'INVALID_ARGUMENT', `--limit is ${JSON.stringify(text)}`);
+    assertRejected(
+      () => positiveInteger('--limit', text),
+      'INVALID_ARGUMENT',
+      `--limit is ${JSON.stringify(text)}`,
+    );
 });
 
 test('bytes that are text are shown as text, others in base64; columns are as wide as their widest cell', () => {

@@ -32,14 +32,14 @@ import { positiveInteger } from '../endpoints.ts';
 import { parseKeyArgument } from '../terminal/output.ts';
 
 const RELATIONS = ['=', '!=', '<', '>'] as const;
-const SORTS = {
+const SORT_TARGETS = {
   key: 'key',
   version: 'version',
   create: 'createRevision',
   mod: 'modRevision',
   value: 'value',
 } as const;
-const VIEW_NUMBERS = {
+const NUMERIC_OPTIONS = {
   limit: 'limit',
   revision: 'revision',
   'min-mod': 'minModRevision',
@@ -53,26 +53,26 @@ type Keys = { readonly key: Key; readonly end?: Key } | { readonly prefix: Key }
 /** @throws KvError INVALID_ARGUMENT */
 export function parseCondition(text: string): TxnCompare {
   const [target, ...rest] = splitWords(text);
-  const wrong = (): KvError =>
+  const syntaxError = (): KvError =>
     new KvError('INVALID_ARGUMENT', `--if ${JSON.stringify(text)} is not a condition; see kvorum txn --help`);
-  const bare = target === 'exists' || target === 'missing';
-  const keys = keysOf(bare ? rest : rest.slice(0, -2));
-  if (keys === undefined) throw wrong();
-  if (bare) return { ...keys, exists: target === 'exists' };
+  const isExistenceCheck = target === 'exists' || target === 'missing';
+  const keys = parseKeys(isExistenceCheck ? rest : rest.slice(0, -2));
+  if (keys === undefined) throw syntaxError();
+  if (isExistenceCheck) return { ...keys, exists: target === 'exists' };
   const [relation, operand = ''] = rest.slice(-2);
   const is = RELATIONS.find((known) => known === relation);
-  if (is === undefined) throw wrong();
+  if (is === undefined) throw syntaxError();
   if (target === 'value') return { ...keys, value: operand, is };
-  if (target === 'lease') return { ...keys, lease: leaseNumber(operand), is };
+  if (target === 'lease') return { ...keys, lease: parseLeaseNumber(operand), is };
   const number = positiveInteger('--if', operand, 0);
   if (target === 'version') return { ...keys, version: number, is };
   if (target === 'create') return { ...keys, createRevision: number, is };
   if (target === 'mod') return { ...keys, modRevision: number, is };
-  throw wrong();
+  throw syntaxError();
 }
 
 /** Parses KEYS. The word count selects the form, because `prefix` and `range` are also valid keys. */
-function keysOf(words: readonly string[]): Keys | undefined {
+function parseKeys(words: readonly string[]): Keys | undefined {
   const [first = '', key = '', end = ''] = words;
   if (words.length === 1) return { key: parseKeyArgument(first) };
   if (words.length === 2 && first === 'prefix') return { prefix: parseKeyArgument(key) };
@@ -82,7 +82,7 @@ function keysOf(words: readonly string[]): Keys | undefined {
 }
 
 /** Parses a lease ID in decimal, or in hexadecimal with a 0x prefix. */
-function leaseNumber(text: string): bigint {
+function parseLeaseNumber(text: string): bigint {
   if (/^(\d{1,19}|0x[0-9a-f]{1,16})$/i.test(text)) return BigInt(text);
   throw new KvError(
     'INVALID_ARGUMENT',
@@ -93,94 +93,117 @@ function leaseNumber(text: string): bigint {
 /** @throws KvError INVALID_ARGUMENT */
 export function parseOperation(text: string): TxnOperation {
   const [verb, ...words] = splitWords(text);
-  const wrong = (): KvError =>
+  const syntaxError = (): KvError =>
     new KvError('INVALID_ARGUMENT', `${JSON.stringify(text)} is not an operation; see kvorum txn --help`);
-  const take = (): string => {
+  const nextWord = (): string => {
     const word = words.shift();
-    if (word === undefined) throw wrong();
+    if (word === undefined) throw syntaxError();
     return word;
   };
   switch (verb) {
     case 'put':
-      return { type: 'put', key: parseKeyArgument(take()), value: take(), ...changes(words, wrong) };
+      return {
+        type: 'put',
+        key: parseKeyArgument(nextWord()),
+        value: nextWord(),
+        ...parsePutOptions(words, syntaxError),
+      };
     case 'keep':
-      return { type: 'put', key: parseKeyArgument(take()), ignoreValue: true, ...changes(words, wrong) };
+      return {
+        type: 'put',
+        key: parseKeyArgument(nextWord()),
+        ignoreValue: true,
+        ...parsePutOptions(words, syntaxError),
+      };
     case 'del':
-      return { type: 'delete', key: parseKeyArgument(take()), ...prevOnly(words, wrong) };
+      return { type: 'delete', key: parseKeyArgument(nextWord()), ...parseDeleteOptions(words, syntaxError) };
     case 'del-prefix':
-      return { type: 'deleteRange', prefix: parseKeyArgument(take()), ...prevOnly(words, wrong) };
+      return {
+        type: 'deleteRange',
+        prefix: parseKeyArgument(nextWord()),
+        ...parseDeleteOptions(words, syntaxError),
+      };
     case 'del-range':
       return {
         type: 'deleteRange',
-        start: parseKeyArgument(take()),
-        end: parseKeyArgument(take()),
-        ...prevOnly(words, wrong),
+        start: parseKeyArgument(nextWord()),
+        end: parseKeyArgument(nextWord()),
+        ...parseDeleteOptions(words, syntaxError),
       };
     case 'get': {
-      const key = parseKeyArgument(take());
-      const { revision, ...more } = view(words, wrong);
-      if (Object.keys(more).length > 0) throw wrong();
+      const key = parseKeyArgument(nextWord());
+      const { revision, ...more } = parseRangeOptions(words, syntaxError);
+      if (Object.keys(more).length > 0) throw syntaxError();
       return { type: 'get', key, ...(revision === undefined ? {} : { revision }) };
     }
     case 'get-prefix':
-      return rangeOperation({ prefix: parseKeyArgument(take()) }, view(words, wrong));
+      return rangeOperation({ prefix: parseKeyArgument(nextWord()) }, parseRangeOptions(words, syntaxError));
     case 'get-range':
       return rangeOperation(
-        { start: parseKeyArgument(take()), end: parseKeyArgument(take()) },
-        view(words, wrong),
+        { start: parseKeyArgument(nextWord()), end: parseKeyArgument(nextWord()) },
+        parseRangeOptions(words, syntaxError),
       );
     case 'touch': {
-      const key = parseKeyArgument(take());
-      const ttlMs = parseDurationMs('touch', take(), 0);
-      if (words.length > 0) throw wrong();
+      const key = parseKeyArgument(nextWord());
+      const ttlMs = parseDurationMs('touch', nextWord(), 0);
+      if (words.length > 0) throw syntaxError();
       return { type: 'touch', key, ttlMs };
     }
     case 'txn':
-      return nested(words, wrong);
+      return parseNestedTxn(words, syntaxError);
     default:
-      throw wrong();
+      throw syntaxError();
   }
 }
 
-function rangeOperation(keys: KeySelection, shown: RangeView & { readonly revision?: number }): TxnOperation {
-  return { type: 'range', ...keys, ...shown };
+function rangeOperation(
+  keys: KeySelection,
+  options: RangeView & { readonly revision?: number },
+): TxnOperation {
+  return { type: 'range', ...keys, ...options };
 }
 
-function changes(
+function parsePutOptions(
   words: readonly string[],
-  wrong: () => KvError,
+  syntaxError: () => KvError,
 ): { readonly prevKv?: true; readonly ignoreLease?: true; readonly ttlMs?: number } {
-  const found: { prevKv?: true; ignoreLease?: true; ttlMs?: number } = {};
+  const parsed: { prevKv?: true; ignoreLease?: true; ttlMs?: number } = {};
   for (const word of words) {
-    if (word === 'prev') found.prevKv = true;
-    else if (word === 'keep-lease') found.ignoreLease = true;
-    else if (word.startsWith('ttl=')) found.ttlMs = parseDurationMs('ttl', word.slice(4));
-    else throw wrong();
+    if (word === 'prev') parsed.prevKv = true;
+    else if (word === 'keep-lease') parsed.ignoreLease = true;
+    else if (word.startsWith('ttl=')) parsed.ttlMs = parseDurationMs('ttl', word.slice(4));
+    else throw syntaxError();
   }
-  return found;
+  return parsed;
 }
 
-function prevOnly(words: readonly string[], wrong: () => KvError): { readonly prevKv?: true } {
+function parseDeleteOptions(
+  words: readonly string[],
+  syntaxError: () => KvError,
+): { readonly prevKv?: true } {
   if (words.length === 0) return {};
-  if (words.length > 1 || words[0] !== 'prev') throw wrong();
+  if (words.length > 1 || words[0] !== 'prev') throw syntaxError();
   return { prevKv: true };
 }
 
 type Writable<T> = { -readonly [name in keyof T]: T[name] };
 
-function view(words: readonly string[], wrong: () => KvError): RangeView & { readonly revision?: number } {
-  const found: Writable<RangeView> & { revision?: number } = {};
+function parseRangeOptions(
+  words: readonly string[],
+  syntaxError: () => KvError,
+): RangeView & { readonly revision?: number } {
+  const parsed: Writable<RangeView> & { revision?: number } = {};
   for (const word of words) {
     const [name = '', value] = splitOnce(word);
-    if (word === 'keys') found.keysOnly = true;
-    else if (word === 'count') found.countOnly = true;
-    else if (word === 'counted') found.counted = true;
-    else if (word === 'descend') found.sortOrder = 'descend';
-    else if (value === undefined) throw wrong();
-    else if (name === 'sort') found.sortTarget = ownValue(SORTS, value, wrong);
-    else found[ownValue(VIEW_NUMBERS, name, wrong)] = positiveInteger(name, value);
+    if (word === 'keys') parsed.keysOnly = true;
+    else if (word === 'count') parsed.countOnly = true;
+    else if (word === 'counted') parsed.counted = true;
+    else if (word === 'descend') parsed.sortOrder = 'descend';
+    else if (value === undefined) throw syntaxError();
+    else if (name === 'sort') parsed.sortTarget = lookUpOrThrow(SORT_TARGETS, value, syntaxError);
+    else parsed[lookUpOrThrow(NUMERIC_OPTIONS, name, syntaxError)] = positiveInteger(name, value);
   }
-  return found;
+  return parsed;
 }
 
 function splitOnce(word: string): readonly [string, string | undefined] {
@@ -188,29 +211,29 @@ function splitOnce(word: string): readonly [string, string | undefined] {
   return at < 0 ? [word, undefined] : [word.slice(0, at), word.slice(at + 1)];
 }
 
-function ownValue<T extends string>(
+function lookUpOrThrow<T extends string>(
   table: Readonly<Record<string, T>>,
   name: string,
-  wrong: () => KvError,
+  syntaxError: () => KvError,
 ): T {
   const value = Object.hasOwn(table, name) ? table[name] : undefined;
-  if (value === undefined) throw wrong();
+  if (value === undefined) throw syntaxError();
   return value;
 }
 
-function nested(words: readonly string[], wrong: () => KvError): TxnOperation {
+function parseNestedTxn(words: readonly string[], syntaxError: () => KvError): TxnOperation {
   const compare: TxnCompare[] = [];
   const then: TxnOperation[] = [];
   const otherwise: TxnOperation[] = [];
   for (let at = 0; at < words.length; at += 2) {
     const inner = words[at + 1];
-    if (inner === undefined) throw wrong();
+    if (inner === undefined) throw syntaxError();
     if (words[at] === 'if') compare.push(parseCondition(inner));
     else if (words[at] === 'then') then.push(parseOperation(inner));
     else if (words[at] === 'else') otherwise.push(parseOperation(inner));
-    else throw wrong();
+    else throw syntaxError();
   }
-  if (then.length + otherwise.length === 0) throw wrong();
+  if (then.length + otherwise.length === 0) throw syntaxError();
   return { type: 'txn', compare, then, else: otherwise };
 }
 
