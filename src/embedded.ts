@@ -114,7 +114,7 @@ async function openEmbedded(
     },
   });
   try {
-    await node.waitForLeader(OPEN_TIMEOUT_MS);
+    await node.whenLed(OPEN_TIMEOUT_MS);
     await node.whenApplied(OPEN_TIMEOUT_MS);
     await node.whenExpired();
   } catch (error) {

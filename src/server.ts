@@ -218,7 +218,7 @@ async function startNodeAndDoors(
     etcdAddress: doors.etcdAddress,
     service: node.service,
     ended,
-    whenLed: (timeoutMs) => node.waitForLeader(timeoutMs),
+    whenLed: (timeoutMs) => node.whenLed(timeoutMs),
     async stop() {
       await probes.drain(node);
       promotion.stop();

@@ -300,7 +300,7 @@ export class KvorumNode {
   }
 
   /** Resolves when a leader is known. @throws KvError NO_LEADER on timeout */
-  waitForLeader(timeoutMs: number): Promise<void> {
+  whenLed(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
     const onTimeout = (): KvError => {
       const { waitingFor } = this.#startCheck;

@@ -21,7 +21,7 @@ import { createStore } from '../client/store.ts';
 import { StoreCore } from '../client/store_core.ts';
 import type { Channel } from '../client/types/channel.ts';
 import type { Store } from '../client/types/store_types.ts';
-import type { Config, ConfigInput } from '../config.ts';
+import type { ConfigInput } from '../config.ts';
 import { natsAddress } from '../foundation/address.ts';
 import type { ClockSetting } from '../history/events/clock_bounds.ts';
 import { initialMemberIdentity } from '../node/directory/founding.ts';
@@ -42,6 +42,7 @@ import { createLeaseClient } from './machines/lease_client.ts';
 import { type BrokerLimits, MessageBroker } from './machines/message_broker.ts';
 import type { LinkFault, NodeNetwork } from './machines/node_network.ts';
 import { PeerNetwork } from './machines/peer_network.ts';
+import type { SimConfig } from './machines/sim_config.ts';
 import { mergeSettings, simConfig } from './machines/sim_config.ts';
 import type { SimDisk } from './machines/sim_disk.ts';
 import { SimNode } from './machines/sim_node.ts';
@@ -93,9 +94,9 @@ export interface ClientOptions {
 export class World {
   readonly seed: string;
   /** The configuration of the initial members and the clients. */
-  readonly config: Config;
+  readonly config: SimConfig;
   /** Every configuration that any node has used. */
-  readonly configs: Config[] = [];
+  readonly configs: SimConfig[] = [];
   readonly scheduler = new Scheduler();
   readonly trace: Trace;
   /** The network between nodes. */

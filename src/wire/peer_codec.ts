@@ -44,7 +44,7 @@ export const PEER_REMOVED = 8;
  */
 export const PEER_SNAPSHOT = 9;
 export const PEER_SNAPSHOT_READ = 10;
-/** Requests the hash of the key space (node/upkeep_service.ts). */
+/** Requests the hash of the key space (node/calls/maintenance_service.ts). */
 export const PEER_HASH = 11;
 /** A batch of lease keep-alives. */
 export const PEER_LEASE_RENEW = 12;

@@ -371,7 +371,7 @@ test('the admin client speaks every administrative request', () =>
     assert.is(await admin.moveLeader(3), 3);
     assert.equal(await admin.upgradeStatus(), SAMPLE_UPGRADE);
     assert.is((await admin.finishUpgrade()).waitingFor, '');
-    const { maintenance: upkeep } = admin;
+    const { upkeep } = admin;
     assert.is(await upkeep.compact(5, { physical: true }), 6);
     assert.equal(await upkeep.nodeHash({ revision: 7, compactRevision: 3 }), SAMPLE_HASH);
     assert.equal(await upkeep.hash(), await service.clusterHash());

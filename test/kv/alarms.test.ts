@@ -105,7 +105,7 @@ test('a node takes back what it has raised itself, and nothing else', () => {
   assert.is(outcome(run(write(put('a', '')))), 'put');
 });
 
-test('known failure 22: a retry of a write that was applied before the alarm gets its result, one that was refused stays refused', () => {
+test('a retry of a write that was applied before the alarm gets its result, one that was refused stays refused', () => {
   const store = new Store();
   store.run({ type: 'openSession' });
   const first = write(put('a', '1'), { session: 1, sequence: 1, acknowledgedBelow: 1 });

@@ -36,7 +36,7 @@ function code(result: CommandResult): string {
   return result.type === 'failed' ? result.code : `not failed: ${result.type}`;
 }
 
-test('known failure 22: a repeated write gets the first result and is not applied again', () => {
+test('a repeated write gets the first result and is not applied again', () => {
   const store = new Store();
   const session = open(store);
   const commands = [

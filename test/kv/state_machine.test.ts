@@ -213,7 +213,7 @@ test('a range with a limit is cut off where the result would grow past the size 
   assert.is(code(store.run(txn([range('a', 'z')]))), 'REQUEST_TOO_LARGE');
 });
 
-test('known failure 27: a transaction that reads a compacted or a future revision fails whole', () => {
+test('a transaction that reads a compacted or a future revision fails whole', () => {
   const store = new Store();
   for (let i = 0; i < 5; i++) store.run(write(put('a', `${i}`)));
   assert.is(store.run({ type: 'compact', revision: 4 }).type, 'done');

@@ -133,7 +133,7 @@ async function contentOf(store: Store): Promise<Model> {
 async function tryStart(lab: ClusterLab, disk: MemoryDisk): Promise<boolean> {
   try {
     const { node } = await lab.startNode(1);
-    await node.waitForLeader(5_000);
+    await node.whenLed(5_000);
     await node.whenApplied(5_000);
     return true;
   } catch (error) {

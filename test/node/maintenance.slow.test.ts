@@ -73,7 +73,7 @@ test('hashes are equal on nodes whose trees have dropped more or less, and chang
     assert.ok(hashes.has(then.hash), 'at a revision in the past it is what it was');
   }));
 
-test('known failure 9: a node whose data differ is found out, and nothing is written until somebody has looked', () =>
+test('a node whose data differ is found out, and nothing is written until somebody has looked', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const strange = lab.follower(leader);

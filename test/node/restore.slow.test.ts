@@ -106,7 +106,7 @@ test('with its trailer a snapshot is what clients of etcd look for', async () =>
   assert.is(sizeWithTrailer(513), 1_056);
 });
 
-test('known failure 26: a store that was restored has a new id, a higher revision, and no history that a client could take up', async () => {
+test('a store that was restored has a new id, a higher revision, and no history that a client could take up', async () => {
   const { plain, padded, revision, clusterId } = await sharedBackup;
   for (const content of [plain, padded]) {
     const disk = await diskWith('/backup', content);
@@ -116,7 +116,7 @@ test('known failure 26: a store that was restored has a new id, a higher revisio
     assert.not(await disk.exists('/new.restoring'));
     const node = await startOn(disk, '/new', new MemoryNetwork({ ports }));
     try {
-      await node.waitForLeader(5_000);
+      await node.whenLed(5_000);
       await node.whenApplied(5_000);
       const { service } = node;
       assert.is(service.status().revision, revision + 1_000);
@@ -156,7 +156,7 @@ test('three founders from one snapshot are one cluster', async () => {
       nodes.push(await startOn(disk, '/new', network));
     }
     assert.is(ids.size, 1);
-    await nodes[0]!.waitForLeader(10_000);
+    await nodes[0]!.whenLed(10_000);
     const result = await nodes[0]!.service.write(encodePut('a', '1', 0, 0, 0, 0), { timeoutMs: 10_000 });
     assert.is(result.type, 'put');
     const { differing, members } = await nodes[0]!.service.clusterHash();

@@ -77,7 +77,7 @@ async function start(
       ended = error;
     },
   });
-  await node.waitForLeader(10_000);
+  await node.whenLed(10_000);
   await node.whenApplied(10_000);
   const store = createStore({
     channel: new EmbeddedChannel(node.service, () => node.stop()),

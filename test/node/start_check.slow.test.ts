@@ -91,7 +91,7 @@ test('two founders that come back empty while the third is away do not begin the
   for (const id of [1, 2]) lab.disks.set(id, new MemoryDisk());
   const [first, second] = await Promise.all([lab.startNode(1), lab.startNode(2)]);
   assert.match(
-    (await failureOf(first.node.waitForLeader(1_500))).message,
+    (await failureOf(first.node.whenLed(1_500))).message,
     /answer yet from node 3 \(memory:3\).*--join/,
   );
   assert.is(first.node.service.status().term, 0);
@@ -195,7 +195,7 @@ test('founders that lose their power while the cluster is founded go on with it'
     for (const id of [1, 2]) lab.crash(id);
   }
   await Promise.all([1, 2].map((id) => lab.startNode(id)));
-  assert.match((await failureOf(lab.node(1).node.waitForLeader(300))).message, /node 3/);
+  assert.match((await failureOf(lab.node(1).node.whenLed(300))).message, /node 3/);
   await lab.startNode(3);
   await until(() => lab.nodes.size === 3 && [...lab.nodes.values()].every(knowsLeader), 'a leader for all');
   await putWithRetry(lab, 'a', '1');
@@ -206,7 +206,7 @@ test('four of five founders begin; the fifth may come later, and none of them ma
   labs.push(lab);
   await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
   assert.match(
-    (await failureOf(lab.node(1).node.waitForLeader(300))).message,
+    (await failureOf(lab.node(1).node.whenLed(300))).message,
     /node 4 \(memory:4\), 5 \(memory:5\)/,
   );
   await lab.startNode(4);

@@ -1,9 +1,11 @@
 /** Public names work in their current and their former spelling. */
+
 import * as assert from 'uvu/assert';
 import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
 import { environmentSettings, unknownVariables } from '../../src/cli/config/environment.ts';
 import { parseConfig } from '../../src/config.ts';
 import { open, type StoreUpkeep } from '../../src/index.ts';
+import { simConfig } from '../../src/sim/machines/sim_config.ts';
 import { test } from '../suite.ts';
 
 test('maintenance and upkeep, withTotal and counted, op and is', async () => {
@@ -32,6 +34,7 @@ test('the section door is merged into server', () => {
     door: { maxConnections: 6 },
   });
   assert.equal([server.maxConnections, server.idleTimeoutMs], [6, 2_000]);
+  assert.is(simConfig({ door: { maxConnections: 6 } }).door.maxConnections, 6);
   assert.throws(() => parseConfig({ door: 'text' }), /server is/);
 });
 

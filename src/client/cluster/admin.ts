@@ -47,11 +47,14 @@ export function connectAdmin(options: AdminOptions): AdminClient {
 export class AdminClient implements AsyncDisposable {
   /** Compaction, hashes, alarms, quotas. */
   readonly maintenance: StoreMaintenance;
+  /** @deprecated Use `maintenance`. */
+  readonly upkeep: StoreMaintenance;
   private readonly cluster: ClusterClient;
 
   constructor(cluster: ClusterClient) {
     this.cluster = cluster;
     this.maintenance = new MaintenanceAdmin(new ClusterMaintenance(cluster));
+    this.upkeep = this.maintenance;
   }
 
   /** Returns the status of whichever node serves the call. */

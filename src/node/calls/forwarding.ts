@@ -128,7 +128,7 @@ export interface ForwardingOptions {
 
 /** The local service that handles calls forwarded by peers. */
 export interface ForwardTarget extends Service {
-  writeLocally(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
+  writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
   /** True if this node has a tracer, so peers may include trace context in forwarded writes. */
   readonly traces: boolean;
   readonly leases: LeaseService & {
@@ -318,7 +318,7 @@ export async function answerPeer(
   if (operation === PEER_WRITE || operation === PEER_TRACED_WRITE) {
     const reader = new ByteReader(body);
     const trace = operation === PEER_WRITE ? undefined : readTrace(reader);
-    const result = await target.writeLocally(reader.rest(), timeoutMs, trace);
+    const result = await target.writeHere(reader.rest(), timeoutMs, trace);
     const writer = new ByteWriter(64);
     encodeResult(result, writer);
     return writer.finish();

@@ -203,7 +203,7 @@ export class KvService implements LocalService {
   }
 
   /** Handles a write forwarded by a peer. Never forwards it again. */
-  writeLocally(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
+  writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
     if (trace === undefined) return this.#submitForwarded(command, { timeoutMs });
     const { tracer, ports, raft } = this.#options;
     const node = { tracer, clock: ports.clock, nodeId: raft.id };
@@ -257,6 +257,11 @@ export class KvService implements LocalService {
 
   knownMembers(): readonly Member[] {
     return this.#options.raft.status().configuration.members;
+  }
+
+  /** @deprecated Use `summary`. */
+  standing(): NodeSummary {
+    return this.summary();
   }
 
   summary(): NodeSummary {

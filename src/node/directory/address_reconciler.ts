@@ -122,7 +122,7 @@ export class AddressReconciler {
   async #awaitLeader(): Promise<boolean> {
     const { node, leaderWaitMs = LEADER_WAIT_MS } = this.#options;
     try {
-      await node.waitForLeader(leaderWaitMs);
+      await node.whenLed(leaderWaitMs);
       return true;
     } catch (error) {
       if (error instanceof KvError && error.code === 'NO_LEADER') return false;

@@ -52,7 +52,7 @@ const SMALL_TABLE_BYTES = 64 * KIB;
 const SMALL_WATCH_QUEUE_BYTES = 4 * KIB;
 
 /** Returns the configuration of a simulated cluster. `input` overrides individual settings. */
-export function simConfig(input: ConfigInput = {}): Config {
+export function simConfig(input: ConfigInput = {}): SimConfig {
   const { replaceAfterMs = 0, ...membership } = input.membership ?? {};
   const config = parseConfig({
     limits: { ...SIM_INPUT.limits, ...input.limits },
@@ -65,6 +65,7 @@ export function simConfig(input: ConfigInput = {}): Config {
   const given = input.storage ?? {};
   return Object.freeze({
     ...config,
+    door: config.server,
     membership: Object.freeze({ ...config.membership, replaceAfterMs }),
     node: Object.freeze({
       ...config.node,
@@ -101,4 +102,9 @@ export function isSimConfig(input: unknown): input is ConfigInput {
     if (error instanceof KvError) return false;
     throw error;
   }
+}
+
+export interface SimConfig extends Config {
+  /** @deprecated Use `server`. */
+  readonly door: Config['server'];
 }

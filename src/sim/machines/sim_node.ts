@@ -6,8 +6,8 @@
  * - A crash happens between two events, and no code of that incarnation runs afterwards.
  * - The next incarnation opens the data that survived on disk.
  */
+
 import { startTcpDoor, type TcpDoor } from '../../api/tcp/door.ts';
-import type { Config } from '../../config.ts';
 import { asError, isError, type KvError } from '../../errors.ts';
 import { VERSION } from '../../foundation/version.ts';
 import type { Identity } from '../../node/directory/identity.ts';
@@ -23,6 +23,7 @@ import type { SeededRandom } from '../core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 import type { NodeNetwork, NodeTransport } from './node_network.ts';
+import type { SimConfig } from './sim_config.ts';
 import { SimDisk } from './sim_disk.ts';
 import type { StreamNetwork } from './streams.ts';
 
@@ -41,7 +42,7 @@ const PASSWORDS = new ScryptPasswords({ logN: 1, onThisThread: true });
 
 export interface SimNodeOptions {
   readonly member: Member;
-  readonly config: Config;
+  readonly config: SimConfig;
   readonly scheduler: Scheduler;
   readonly network: NodeNetwork;
   readonly trace: Trace;
@@ -56,7 +57,7 @@ export class SimNode {
   readonly lane: string;
   readonly member: Member;
   /** Changes take effect at the next start. */
-  config: Config;
+  config: SimConfig;
   readonly disk: SimDisk;
   readonly clock: MachineClock;
   state: NodeStateName = 'down';
