@@ -95,6 +95,14 @@ export class TcpConnection {
   private readonly frames = new FrameReader(CLIENT_MAX_FRAME_BYTES);
   private readonly reader = new ByteReader(new Uint8Array(0));
   private readonly flushNow = () => this.flush();
+  /**
+   * A TLS read often ends in the middle of a batch of responses. Waiting one turn for the rest keeps the next
+   * requests in one batch, which needs one read barrier instead of two.
+   */
+  private readonly flushAfterTurn = (): void => {
+    if (this.frames.unreadBytes > 0) this.options.ports.timers.afterIo(this.flushNow);
+    else this.flush();
+  };
   private readonly out = new SocketWriter();
   private flushScheduled = false;
   private greeting: Welcome | undefined;
@@ -288,7 +296,7 @@ export class TcpConnection {
   private flushLater(): void {
     if (this.flushScheduled) return;
     this.flushScheduled = true;
-    this.options.ports.timers.afterIo(this.flushNow);
+    this.options.ports.timers.afterIo(this.flushAfterTurn);
   }
 
   private flush(): void {
