@@ -59,14 +59,14 @@ function versionOf(versions: Versions, key: string, value: string): Version {
   return version;
 }
 
-function text(value: JsonValue | undefined): string {
+function toJson(value: JsonValue | undefined): string {
   return canonical(value ?? null);
 }
 
 /** Returns the final value that a transaction writes to each key. */
 function lastWrites({ micros }: Txn): Map<string, string> {
   const last = new Map<string, string>();
-  for (const { kind, key, value } of micros) if (kind === 'w') last.set(key, text(value));
+  for (const { kind, key, value } of micros) if (kind === 'w') last.set(key, toJson(value));
   return last;
 }
 
@@ -74,8 +74,8 @@ function collectWrites(txn: Txn, versions: Versions): void {
   const last = lastWrites(txn);
   for (const { kind, key, value } of txn.micros) {
     if (kind !== 'w') continue;
-    const version = versionOf(versions, key, text(value));
-    if (txn.operation.outcome !== 'fail' && last.get(key) === text(value)) version.writers.add(txn);
+    const version = versionOf(versions, key, toJson(value));
+    if (txn.operation.outcome !== 'fail' && last.get(key) === toJson(value)) version.writers.add(txn);
     else version.hidden = txn;
   }
 }
@@ -86,13 +86,13 @@ function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): vo
   const reportAnomaly = (name: string, { key, value }: MicroOp, why: string, other?: Txn): void => {
     anomalies.push({
       name,
-      text: `${describePosition(txn.operation)}: read ${key} as ${text(value)}, ${why}`,
+      text: `${describePosition(txn.operation)}: read ${key} as ${toJson(value)}, ${why}`,
       operations: other === undefined ? [txn.operation] : [txn.operation, other.operation],
     });
   };
   for (const micro of txn.micros) {
     const { kind, key } = micro;
-    const value = text(micro.value);
+    const value = toJson(micro.value);
     if (kind === 'w') {
       own.set(key, value);
       continue;

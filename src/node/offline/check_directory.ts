@@ -21,7 +21,7 @@ import { withReleaseHint } from '../directory/last_release.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
 
-const ASIDE_NOTE = 'it was damaged and set aside: nothing uses it any more';
+const DAMAGED_COPY_NOTE = 'it was damaged and set aside: nothing uses it any more';
 
 export interface Damage {
   readonly file: string;
@@ -84,7 +84,7 @@ export async function checkDirectory(
       );
     for (const name of await disk.list(path))
       if (isDamagedTreeName(name) || DAMAGED_LOG_PATTERN.test(name))
-        notes.push({ file: `${path}/${name}`, offset: undefined, problem: ASIDE_NOTE });
+        notes.push({ file: `${path}/${name}`, offset: undefined, problem: DAMAGED_COPY_NOTE });
     done += tables.length;
     for (const file of snapshots) {
       progress(done++, total);

@@ -86,27 +86,27 @@ export class HeaderEncoder {
       return;
     }
     this.#dynamicTable.push(field);
-    number(out, 0x40, 6, index);
-    if (index === 0) string(out, name);
-    string(out, value);
+    writeInteger(out, 0x40, 6, index);
+    if (index === 0) writeString(out, name);
+    writeString(out, value);
   }
 }
 
 function writeLiteral(out: ByteOutput, index: number, name: string, value: string): void {
-  number(out, 0, 4, index);
-  if (index === 0) string(out, name);
-  string(out, value);
+  writeInteger(out, 0, 4, index);
+  if (index === 0) writeString(out, name);
+  writeString(out, value);
 }
 
-function string(out: ByteOutput, text: string): void {
-  number(out, 0, 7, text.length);
+function writeString(out: ByteOutput, text: string): void {
+  writeInteger(out, 0, 7, text.length);
   out.latin1(text);
 }
 
 /**
  * Writes an integer with a prefix of `bits` bits. `first` supplies the first byte's high bits (section 5.1).
  */
-function number(out: ByteOutput, first: number, bits: number, value: number): void {
+function writeInteger(out: ByteOutput, first: number, bits: number, value: number): void {
   const mask = (1 << bits) - 1;
   if (value < mask) {
     out.u8(first | value);
