@@ -1,6 +1,7 @@
 /** Tracks a node's health, including whether its disk accepts writes, and builds its status. */
 import type { KvError } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
+import { isLearnerOrJoining } from '../raft/configuration.ts';
 import type { RaftCore } from '../raft/types.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
@@ -89,13 +90,13 @@ export class Health {
   status(): NodeStatus {
     const { storage, raft, appliedIndex, nowMs, version, pid, rssBytes, endpoints } = this.#options;
     const { stateMachine, engine, identity, log } = storage;
-    const { learners } = raft.status().configuration;
+    const { configuration } = raft.status();
     const stats = engine.stats();
     const { tree, memtableBytes } = stats;
     return {
       id: identity.nodeId,
       clusterId: identity.clusterId,
-      role: learners.includes(identity.nodeId) ? 'learner' : raft.role,
+      role: isLearnerOrJoining(configuration, identity.nodeId) ? 'learner' : raft.role,
       pid,
       term: raft.term,
       leader: raft.leader,

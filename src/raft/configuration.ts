@@ -40,6 +40,14 @@ export function isVoter(configuration: Configuration, id: NodeId): boolean {
   return configuration.voters.includes(id) || configuration.votersOutgoing.includes(id);
 }
 
+/**
+ * Returns true for a learner, and for a node that joined after this configuration. A new node holds such an
+ * older configuration while it catches up, whether from the log or from a snapshot.
+ */
+export function isLearnerOrJoining(configuration: Configuration, id: NodeId): boolean {
+  return configuration.learners.includes(id) || id > configuration.lastId;
+}
+
 /** True for voters and learners. */
 export function isMember(configuration: Configuration, id: NodeId): boolean {
   return isVoter(configuration, id) || configuration.learners.includes(id);

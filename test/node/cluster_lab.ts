@@ -131,13 +131,13 @@ export class ClusterLab {
   }
 
   /** Starts a node that the cluster has added. */
-  startAddedNode(next: number, added: MemberAddResponse): Promise<LabNode> {
+  startAddedNode(next: number, added: MemberAddResponse, promote = false): Promise<LabNode> {
     const ids = (role: string): number[] => added.members.filter((m) => m.role === role).map((m) => m.id);
     this.#joined.set(next, {
       clusterId: added.clusterId,
       nodeId: next,
       tree: this.config.storage.tree,
-      promote: false,
+      promote,
       configuration: {
         voters: ids('voter'),
         votersOutgoing: [],

@@ -2,6 +2,7 @@
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
+import { isLearnerOrJoining } from '../../raft/configuration.ts';
 import type { Configuration } from '../../raft/types.ts';
 import { INTERNAL_IDENTITY } from '../../security/identity.ts';
 import type { MemberAddResponse } from '../../wire/messages/messages.ts';
@@ -28,9 +29,10 @@ export function startAutoPromotion(node: KvorumNode, ports: Ports, logger: Logge
   if (!promote) return { stop: () => undefined };
   let inFlight = false;
   const timer = ports.timers.every(PROMOTE_RETRY_MS, () => {
-    const { role } = node.service.status();
-    if (role !== 'learner') return timer.cancel();
-    if (inFlight) return;
+    // Stop only after the promotion is applied: a new leader may still discard an uncommitted one.
+    if (!isLearnerOrJoining(node.parts.replication.applier.appliedConfiguration, nodeId))
+      return timer.cancel();
+    if (inFlight || node.service.status().role !== 'learner') return;
     inFlight = true;
     node.service.memberPromote(nodeId, { identity: INTERNAL_IDENTITY }).then(
       () => {

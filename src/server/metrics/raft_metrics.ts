@@ -1,13 +1,14 @@
 /** Metrics of consensus and of the connections to other nodes. */
 import type { NodeParts } from '../../node/node_parts.ts';
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
+import { isLearnerOrJoining } from '../../raft/configuration.ts';
 
 const ROLES = ['leader', 'follower', 'preCandidate', 'candidate', 'learner'] as const;
 
 export function addRaftMetrics(metrics: Metrics, { storage, replication, forwarding }: NodeParts): void {
   const { raft, readyLoop, applier, proposals } = replication;
   const status = metrics.perScrape(() => raft.status());
-  const isLearner = (): boolean => status().configuration.learners.includes(raft.id);
+  const isLearner = (): boolean => isLearnerOrJoining(status().configuration, raft.id);
 
   metrics.gauge('kvorum_has_leader', '1 while the node knows a leader.', () => Number(raft.leader !== 0));
   metrics.gauge('kvorum_is_leader', '1 while the node leads.', () => Number(raft.role === 'leader'));

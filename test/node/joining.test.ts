@@ -1,0 +1,39 @@
+/** Tests a new node while it catches up through configurations that are older than its own membership. */
+import * as assert from 'uvu/assert';
+import { startAutoPromotion } from '../../src/node/directory/joining.ts';
+import { silentLogger } from '../../src/observability/logger.ts';
+import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
+
+test('a node that catches up slowly reports itself as a learner, and is promoted in the end', async () => {
+  const lab = await ClusterLab.start(1, { raft: { maxAppendBytes: 65_536, maxInflightBytes: 65_536 } });
+  try {
+    const leader = await lab.leader();
+    await lab.join(leader);
+    for (let i = 0; i < 12; i++) await leader.store.put(`key${i}`, new Uint8Array(60_000));
+    const added = await leader.node.service.memberAdd({ peerAddress: 'memory:3', clientAddress: 'client:3' });
+    lab.network.setLink(1, 3, { delayMs: 100 });
+    const { node, ports } = await lab.startAddedNode(3, added, true);
+    const promotion = startAutoPromotion(node, ports, silentLogger);
+    const configuration = () => node.parts.replication.raft.status().configuration;
+
+    await until(() => configuration().lastId === 2, 'the configuration from before node 3');
+    lab.network.setLink(1, 3, { held: true });
+    await sleep(2_000);
+    assert.is(configuration().lastId, 2);
+    const roleWhileBehind = node.service.status().role;
+
+    lab.network.setLink(1, 3, {});
+    await until(() => configuration().voters.includes(3), 'the promotion');
+    promotion.stop();
+    assert.equal([roleWhileBehind, node.service.status().role], ['learner', 'follower']);
+  } finally {
+    await lab.stop();
+  }
+});
+
+test.run();
