@@ -12,6 +12,7 @@ import {
   type Merge,
   pendingCompactionBytes,
   pickCompaction,
+  pickGarbage,
 } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import { garbageShare } from '../../../src/storage/tables/compaction/garbage.ts';
 import {
@@ -302,6 +303,37 @@ test('deleting everything leaves next to nothing', () => {
   store.compactUntilIdle();
   assert.is(store.visible().size, 0);
   assert.is(bytesOfTables(store.levels.all()), 0);
+});
+
+/** Returns flushes of 100 revisions each over the same ten keys, newest first. */
+function hotFlushes(count: number, more = {}): PlacedTable[] {
+  return Array.from({ length: count }, (_, i) =>
+    placedTable('a', 'z', {
+      flushSequence: i + 1,
+      recordCount: 100,
+      keyCount: 10,
+      smallestRevision: 100 * i + 1,
+      largestRevision: 100 * i + 100,
+      ...more,
+    }),
+  ).reverse();
+}
+
+test('hot keys: only the flushes whose history has expired are merged', () => {
+  for (const count of [3, 4]) {
+    const flushes = hotFlushes(count);
+    assert.equal(expectMerge(pick(levelsOf([flushes]), 150)).inputs, [[flushes.at(-1)]]);
+  }
+  assert.is(pick(levelsOf([hotFlushes(2)]), 90), undefined, 'the rest of the first flush expires soon');
+});
+
+test('history is rewritten where waiting would hold back space or let level 0 grow', () => {
+  const runsOf = (compaction: Compaction | undefined): number => expectMerge(compaction).inputs.length;
+  assert.is(runsOf(pick(levelsOf([hotFlushes(2)]), 150)), 2, 'no newer flush exists');
+  assert.is(runsOf(pick(levelsOf([hotFlushes(2, { tombstoneCount: 1 })]), 90)), 2, 'a tombstone');
+  assert.is(runsOf(pickGarbage(levelsOf([hotFlushes(2)]), 90, OPTIONS)), 2, 'the disk is nearly full');
+  assert.is(runsOf(pick(levelsOf([hotFlushes(4)]), 90)), 4, 'nothing has expired');
+  assert.is(runsOf(pick(levelsOf([hotFlushes(4, { keyCount: 90 })]), 150)), 4, 'little garbage');
 });
 
 test.run();

@@ -17,10 +17,10 @@
  * `cleanedRevision` (the estimate's baseline), or removes all tombstones.
  *
  * Invariants:
- * - No older version of a key stays above a newer one. Overlapping level 0 tables compact together.
+ * - No older version of a key stays above a newer one. A level 0 table compacts with the older ones that
+ *   it overlaps.
  * - Every output-level table within the inputs' key span is an input. Damaged tables never are.
  */
-import { compareKeys } from '../../../record.ts';
 import {
   bytesOfTables,
   DEEPEST_LEVEL,
@@ -30,6 +30,7 @@ import {
   spanOf,
 } from '../format/levels.ts';
 import { garbageBytes, garbageShare, mayHoldGarbage } from './garbage.ts';
+import { flushedUpTo, groupPriority, groupsOfLevel0, type OverlapGroup } from './overlap_groups.ts';
 
 export interface CompactionOptions {
   /** Approximately the total size of `l0Trigger` flushes. */
@@ -75,6 +76,8 @@ const MAX_PIECES = 16;
 const MIN_FRAGMENTS = 8;
 /** Minimum fraction of garbage in the input that justifies a compaction. */
 const MIN_GARBAGE_RATIO = 0.25;
+/** With less garbage, a due level 0 is merged whole, because each partial merge rewrites level 1 again. */
+const MIN_PARTIAL_GARBAGE_RATIO = 0.5;
 
 /** Returns each level's target size. It is Infinity for level 0 and from the last used level down. */
 export function levelTargets(levels: Levels, options: CompactionOptions): number[] {
@@ -133,7 +136,7 @@ export function pickGarbage(
   options: CompactionOptions,
   damaged: ReadonlySet<number> = new Set(),
 ): Merge | undefined {
-  return new Picker(levels, compactRevision, options, damaged).garbage();
+  return new Picker(levels, compactRevision, options, damaged).garbage(false);
 }
 
 /**
@@ -219,7 +222,7 @@ class Picker {
       const found = level === 0 ? this.#fromLevel0() : this.#fromLevel(level);
       if (found !== undefined) return found;
     }
-    return this.garbage() ?? this.#pickFragments();
+    return this.garbage(true) ?? this.#pickFragments();
   }
 
   #fromLevel0(): Compaction | undefined {
@@ -231,7 +234,32 @@ class Picker {
     let best: OverlapGroup | undefined;
     for (const group of groups)
       if (best === undefined || groupPriority(group) > groupPriority(best)) best = group;
-    return best === undefined ? undefined : this.#mergeGroup(best, 'runs');
+    if (best === undefined) return undefined;
+    const older = this.#mergeGroup(this.#withoutHistory(best) ?? best, 'runs');
+    return this.#garbageRatio(older, 0) >= MIN_PARTIAL_GARBAGE_RATIO ? older : this.#mergeGroup(best, 'runs');
+  }
+
+  /**
+   * Returns the flushes of a group that the compact revision has passed, or undefined if there are none.
+   * Rewriting newer ones would copy versions that expire soon. This postpones at most one flush's garbage.
+   *
+   * Returns the whole group once the compact revision has reached the newest flush, or if it may have passed
+   * a tombstone in a newer flush, which can free any amount of space.
+   */
+  #withoutHistory(group: OverlapGroup): OverlapGroup | undefined {
+    const flushesOf = (tables: readonly PlacedTable[]): number[] =>
+      tables.map((table) => table.flushSequence);
+    const retained = group.upper.filter(({ info }) => info.largestRevision > this.#compactRevision);
+    const reached = retained.filter(({ info }) => info.smallestRevision <= this.#compactRevision);
+    if (reached.length === retained.length || reached.some(({ info }) => info.tombstoneCount > 0))
+      return group;
+    const firstRetained = Math.min(...flushesOf(retained));
+    if (firstRetained === Math.min(...flushesOf(group.upper))) return undefined;
+    return flushedUpTo(this.#levels, group, firstRetained - 1);
+  }
+
+  #garbageRatio(merge: Merge, level: number): number {
+    return this.#reclaimableBytes(merge, level) / bytesOfTables(merge.inputs.flat());
   }
 
   #mergeGroup(group: OverlapGroup, reason: Merge['reason']): Merge {
@@ -290,19 +318,21 @@ class Picker {
     return [fits ? wider : [...upper], [...lower]];
   }
 
-  garbage(): Merge | undefined {
+  /** With `sparesHistory`, merges of level 0 leave out the flushes that `#withoutHistory` excludes. */
+  garbage(sparesHistory: boolean): Merge | undefined {
     if (this.#compactRevision === 0) return undefined;
     let best: Merge | undefined;
     let bestShare = MIN_GARBAGE_RATIO;
     this.#levels.levels.forEach((tables, level) => {
-      const groups = level === 0 ? groupsOfLevel0(this.#levels) : [];
+      let groups = level === 0 ? groupsOfLevel0(this.#levels) : [];
+      if (sparesHistory) groups = groups.flatMap((group) => this.#withoutHistory(group) ?? []);
       for (const table of tables) {
         if (!mayHoldGarbage(table, this.#compactRevision)) continue;
         const isBottom = !this.#levels.overlapsDeeperLevel(level, table.info);
         if (garbageShare(table, this.#compactRevision, isBottom) === 0) continue;
         const merge = this.#garbageMerge(table, level, isBottom, groups);
         if (merge === undefined) continue;
-        const share = this.#reclaimableBytes(merge, level) / bytesOfTables(merge.inputs.flat());
+        const share = this.#garbageRatio(merge, level);
         if (share < bestShare) continue;
         best = merge;
         bestShare = share;
@@ -383,47 +413,4 @@ class Picker {
 interface LevelInputs {
   readonly upper: readonly PlacedTable[];
   readonly lower: readonly PlacedTable[];
-}
-
-/** Transitively overlapping tables from levels 0 and 1, with at least one from level 0. */
-interface OverlapGroup {
-  /** The level 0 tables, in that level's order. */
-  readonly upper: PlacedTable[];
-  /** The level 1 tables, in key order. */
-  readonly lower: PlacedTable[];
-  readonly all: PlacedTable[];
-}
-
-/** Ranks groups by their number of runs. Ties favor the smaller share of level 1 bytes. */
-function groupPriority(group: OverlapGroup): number {
-  const runs = new Set(group.upper.map((table) => table.flushSequence)).size;
-  const upperBytes = bytesOfTables(group.upper);
-  return runs + upperBytes / (upperBytes + bytesOfTables(group.lower) + 1);
-}
-
-function groupsOfLevel0(levels: Levels): OverlapGroup[] {
-  const upper = new Set(levels.level(0));
-  const inOrder = [...levels.level(0), ...levels.level(1)].sort((a, b) =>
-    compareKeys(a.info.smallestKey, b.info.smallestKey),
-  );
-  const members: PlacedTable[][] = [];
-  let groupEnd: Uint8Array | undefined;
-  for (const table of inOrder) {
-    const { smallestKey, largestKey } = table.info;
-    const overlapsGroup: boolean = groupEnd !== undefined && compareKeys(smallestKey, groupEnd) <= 0;
-    if (overlapsGroup) members.at(-1)!.push(table);
-    else members.push([table]);
-    if (!overlapsGroup || compareKeys(largestKey, groupEnd!) > 0) groupEnd = largestKey;
-  }
-  const level0 = levels.level(0);
-  return members
-    .filter((tables) => tables.some((table) => upper.has(table)))
-    .map((tables) => {
-      const set = new Set(tables);
-      return {
-        upper: level0.filter((table) => set.has(table)),
-        lower: levels.level(1).filter((table) => set.has(table)),
-        all: tables,
-      };
-    });
 }
