@@ -194,8 +194,14 @@ export function seekInBlock(
     if (order < 0 || (order == 0 && revisionOfSkimmed() > revision)) low = middle;
     else high = middle;
   }
-  let at = payload + load<u32>(end + (low << 2));
-  if (at < payload || at >= end) return MALFORMED;
+  let at = payload;
+  const restart = load<u32>(end + (low << 2));
+  // A branch, so that the processor can fetch the start of the block while it waits for the end.
+  if (restart != 0) {
+    at += restart;
+    if (at < payload) return MALFORMED;
+  }
+  if (at >= end) return MALFORMED;
   let previousLength: u32 = 0;
   /** Length of the common prefix of the search key and the previous entry, which sorts before the target. */
   let common: u32 = 0;

@@ -22,13 +22,13 @@ function zeroTail(at: u32): void {
   for (let i: u32 = 0; i < TAIL_BYTES; i += 16) v128.store(at + i, i64x2.splat(0));
 }
 
-/** Writes the tail, with the CRC's initial value folded in, to `scratch`. REQUIRES: length >= 304. */
-export function foldCrc(source: u32, length: u32, scratch: u32): void {
+/** Writes the tail, with zlib's `seed` folded in, to `scratch`. REQUIRES: length >= 304. */
+export function foldCrc(source: u32, length: u32, scratch: u32, seed: u32): void {
   const history = scratch + TAIL_BYTES;
   const chunk = history + TAIL_BYTES;
   zeroTail(history);
-  // The CRC's initial value: this carry inverts the first four message bytes and no others.
-  store<u32>(chunk - 300, 0xffffffff);
+  // The CRC's initial value: this carry reaches the first four message bytes and no others.
+  store<u32>(chunk - 300, ~seed);
   let at = source;
   let left = length - TAIL_BYTES;
   for (; left > CHUNK_BYTES; left -= CHUNK_BYTES, at += CHUNK_BYTES) {

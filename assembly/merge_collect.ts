@@ -109,7 +109,7 @@ export function neededBytes(): u32 {
 }
 
 function copyDescriptor(to: u32, from: u32): void {
-  memory.copy(to, from, DESCRIPTOR_BYTES);
+  for (let at: u32 = 0; at < DESCRIPTOR_BYTES; at += 16) v128.store(to + at, v128.load(from + at));
 }
 
 function begin(): void {

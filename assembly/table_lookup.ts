@@ -80,6 +80,9 @@ function findEntry(table: u32, key: u32, keyLength: u32): u32 {
   const entries = load<u32>(table, 24);
   if (low == count) return 0;
   if (load<u64>(prefixes + (low << 3)) == prefix) {
+    const first = entries + low * ENTRY_BYTES;
+    // The prefixes cover both keys, so they are equal. This saves a cache miss on the separator.
+    if (load<u32>(first, 4) == keyLength && keyLength <= load<u32>(table, 40) + 8) return first;
     // The eight-byte prefixes tie, so compare the full separators.
     const keys = load<u32>(table, 32);
     let high = low + 1;
@@ -197,7 +200,7 @@ function searchTable(scratch: u32, table: u32, key: u32, keyLength: u32, revisio
   let entry = findEntry(table, key, keyLength);
   if (entry == 0) return MISSING;
   const end = load<u32>(table, 24) + load<u32>(table, 28) * ENTRY_BYTES;
-  entry = skipNewer(table, entry, end, key, keyLength, revision);
+  if (revision < load<f64>(table, 64)) entry = skipNewer(table, entry, end, key, keyLength, revision);
   return searchFrom(scratch, table, entry, 0);
 }
 

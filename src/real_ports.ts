@@ -6,6 +6,7 @@ import type { Ports } from './ports.ts';
 /** The longest delay that Node.js timers support (about 24 days). A longer one would fire immediately. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 const resolvedPromise = Promise.resolve();
+const CLOCK: Ports['clock'] = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
 
 export function realPorts(): Ports {
   return portsWith((timer) => timer);
@@ -20,7 +21,7 @@ export function unrefPorts(): Ports {
 
 function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): Ports {
   return {
-    clock: { wallMs: () => Date.now(), monotonicMs: () => performance.now() },
+    clock: CLOCK,
     timers: {
       after(delayMs, run) {
         const timer = configureTimer(setTimeout(run, Math.min(delayMs, MAX_TIMER_MS)));

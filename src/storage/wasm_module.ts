@@ -148,7 +148,7 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
   reset(slotsLog2: number, seed: bigint, threads: number): number;
   setSlot(index: number): void;
   copyBytes(target: number, source: number, length: number): void;
-  foldCrc(source: number, length: number, scratch: number): void;
+  foldCrc(source: number, length: number, scratch: number, seed: number): void;
   deferLinks(maxUnlinked: number): void;
   linkAll(): void;
   reserve(keyLength: number, valueLength: number): number;

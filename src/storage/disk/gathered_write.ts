@@ -11,7 +11,7 @@ export const MAX_WRITE_PARTS = 1024;
 
 export function totalBytes(parts: readonly Uint8Array[]): number {
   let total = 0;
-  for (let i = 0; i < parts.length; i++) total += parts[i]!.byteLength;
+  for (let i = 0; i < parts.length; i++) total += parts[i]!.length;
   return total;
 }
 
@@ -20,8 +20,8 @@ function remainingParts(parts: readonly Uint8Array[], written: number): Uint8Arr
   const rest: Uint8Array[] = [];
   let skip = written;
   for (const part of parts) {
-    if (skip >= part.byteLength) {
-      skip -= part.byteLength;
+    if (skip >= part.length) {
+      skip -= part.length;
       continue;
     }
     rest.push(skip > 0 ? part.subarray(skip) : part);

@@ -79,15 +79,15 @@ class NodeFile implements DiskFile {
     // A single buffer is the usual case, and pwrite is cheaper than pwritev.
     this.#writevSync = (parts, offset) =>
       parts.length === 1
-        ? fs.writeSync(fd, parts[0]!, 0, parts[0]!.byteLength, offset)
+        ? fs.writeSync(fd, parts[0]!, 0, parts[0]!.length, offset)
         : fs.writevSync(fd, parts, offset);
   }
 
   readSync(target: Uint8Array, offset: number): number {
     try {
       let count = 0;
-      while (count < target.byteLength) {
-        const got = fs.readSync(this.#fd, target, count, target.byteLength - count, offset + count);
+      while (count < target.length) {
+        const got = fs.readSync(this.#fd, target, count, target.length - count, offset + count);
         if (got === 0) break;
         count += got;
       }
@@ -99,9 +99,9 @@ class NodeFile implements DiskFile {
 
   async read(target: Uint8Array, offset: number): Promise<number> {
     let count = 0;
-    while (count < target.byteLength) {
+    while (count < target.length) {
       const got = await fromCallback<number>(this.path, (done) =>
-        fs.read(this.#fd, target, count, target.byteLength - count, offset + count, done),
+        fs.read(this.#fd, target, count, target.length - count, offset + count, done),
       );
       if (got === 0) break;
       count += got;

@@ -96,8 +96,9 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     const sign = reverse ? -1 : 1;
     const bound = nearestEnd(pages, (a, b) => sign * compareKeys(a.key, b.key));
     const cursors = pages.filter(({ records }) => records.length > 0).map((page) => pageCursor(page.records));
+    const only = cursors.length === 1 ? cursors[0] : undefined;
     for (;;) {
-      const record = nextByKey(cursors, reverse);
+      const record = only === undefined ? nextByKey(cursors, reverse) : only.records.at(only.at++);
       if (record === undefined) break;
       if (cursors.length > 1 && bound !== undefined && sign * compareKeys(record.key, bound.key) > 0) break;
       if ((record.flags & FLAG_TOMBSTONE) !== 0 && tombstones !== true) continue;

@@ -32,7 +32,7 @@ export class EntryCache {
     if (this.#next - this.#first > this.#mask) this.#grow();
     this.#ring[this.#next & this.#mask] = entry;
     this.#next++;
-    this.#bytes += entry.data.byteLength + ENTRY_OVERHEAD_BYTES;
+    this.#bytes += entry.data.length + ENTRY_OVERHEAD_BYTES;
   }
 
   /**
@@ -55,7 +55,7 @@ export class EntryCache {
 
   #forget(index: number): void {
     const slot = index & this.#mask;
-    this.#bytes -= (this.#ring[slot]?.data.byteLength ?? 0) + ENTRY_OVERHEAD_BYTES;
+    this.#bytes -= (this.#ring[slot]?.data.length ?? 0) + ENTRY_OVERHEAD_BYTES;
     this.#ring[slot] = undefined;
   }
 

@@ -157,7 +157,7 @@ export class SegmentedLog implements RaftLog {
     }
     for (; index >= cached && index < to; index++) {
       const entry = this.#cache.get(index)!;
-      bytes += entry.data.byteLength;
+      bytes += entry.data.length;
       if (bytes > maxBytes && index > from) break;
       result.push(entry);
     }
@@ -225,7 +225,7 @@ export class SegmentedLog implements RaftLog {
   #appendCopy(entry: Entry): boolean {
     const { failure } = this.#writer;
     if (failure !== undefined) throw failure;
-    if (!this.hasSpace(entry.data.byteLength)) return false;
+    if (!this.hasSpace(entry.data.length)) return false;
     this.append(undefined, [{ ...entry, data: new Uint8Array(entry.data) }], true);
     if (this.#writer.failure !== undefined) throw this.#writer.failure;
     return true;

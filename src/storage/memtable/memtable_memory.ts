@@ -81,6 +81,21 @@ const MAX_GROWTH_POLLS = 100_000;
 const NO_BYTES = new Uint8Array(0);
 
 export class MemtableMemory {
+  /**
+   * Never read. It fixes the V8 hidden class that all record literals share, so that its fields accept any
+   * number. Without it, reading a record can miss the inline cache on every put, which costs a tenth more.
+   */
+  static readonly recordShape: Readonly<Record<keyof StoredRecord, null>> = {
+    key: null,
+    value: null,
+    modRevision: null,
+    createRevision: null,
+    version: null,
+    subRevision: null,
+    flags: null,
+    lease: null,
+    expiresAtMs: null,
+  };
   readonly memory: WasmMemory;
   readonly wasm: WasmExports;
   byteLength = 0;

@@ -62,8 +62,9 @@ export class ByteReader {
   bytes: Uint8Array;
   offset: number;
   end: number;
-  /** `bytes.buffer`, cached because that getter is a runtime call. */
+  /** `bytes.buffer` and `bytes.byteOffset`, cached because those getters are slow. */
   private buffer: ArrayBufferLike | undefined = undefined;
+  private byteOffset = 0;
 
   constructor(bytes: Uint8Array, offset = 0, end: number = bytes.length) {
     this.bytes = bytes;
@@ -132,7 +133,8 @@ export class ByteReader {
       if (byte < 0x80) {
         if (byte === 0) throw malformed('varint in a longer form than needed');
         if (value > Number.MAX_SAFE_INTEGER) throw malformed('number above 2^53 - 1');
-        return value;
+        // `| 0` lets V8 keep a small number unboxed.
+        return size <= 4 ? value | 0 : value;
       }
       scale *= 128;
     }
@@ -156,10 +158,12 @@ export class ByteReader {
   /** A view of the next `length` bytes. */
   view(length: number): Uint8Array {
     const at = this.take(length);
-    const { bytes } = this;
+    if (this.buffer === undefined) {
+      this.buffer = this.bytes.buffer;
+      this.byteOffset = this.bytes.byteOffset;
+    }
     // Avoid subarray, which is much slower on a Buffer.
-    this.buffer ??= bytes.buffer;
-    return new Uint8Array(this.buffer, bytes.byteOffset + at, length);
+    return new Uint8Array(this.buffer, this.byteOffset + at, length);
   }
 
   /** Reads a length-prefixed byte string as a view. */
@@ -407,7 +411,7 @@ export class ByteWriter {
 }
 
 function checkSafe(value: number): void {
-  if (!(value >= 0 && value <= Number.MAX_SAFE_INTEGER) || value % 1 !== 0) {
+  if (!Number.isSafeInteger(value) || value < 0) {
     throw new RangeError(`not a safe integer from 0: ${value}`);
   }
 }

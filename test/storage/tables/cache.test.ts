@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { automaticCache, processMemory } from '../../../src/storage/process_memory.ts';
-import { BlockCache, ENTRY_BYTES } from '../../../src/storage/tables/lookup/block_cache.ts';
+import { BlockCache, ENTRY_BYTES, frameBytes } from '../../../src/storage/tables/lookup/block_cache.ts';
 import { ReadBudget } from '../../../src/storage/tables/lookup/read_budget.ts';
 import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/lookup/table_memory.ts';
 import { seeded } from '../../seeded.ts';
@@ -13,6 +13,7 @@ import { test } from '../../suite.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
 const MIB = 1024 * 1024;
+const BLOCK_BYTES = 4096;
 const FRAME_OFFSET = 32;
 const RECENCY_OFFSET = 36;
 
@@ -79,7 +80,8 @@ test('the bound holds, frames never overlap, and what an entry points to is its 
       const at = entries.word(other, FRAME_OFFSET);
       if (at === 0) continue;
       frames++;
-      const units = Math.ceil(entries.word(other, 28) / UNIT_BYTES);
+      const units = frameBytes(entries.word(other, 28)) / UNIT_BYTES;
+      assert.ok(units * UNIT_BYTES >= entries.word(other, 28));
       used += units * UNIT_BYTES;
       for (let unit = 0; unit < units; unit++) {
         assert.not.ok(owner.has(at + unit * UNIT_BYTES), 'two frames overlap');
@@ -107,7 +109,7 @@ test('a cache without room takes nothing', () => {
 test('reading much once does not push out what is read often', () => {
   const frames = 200;
   const count = 20_000;
-  const entries = new BlockEntries(count, frames * UNIT_BYTES, () => 4000);
+  const entries = new BlockEntries(count, frames * BLOCK_BYTES, () => 4000);
   const random = seeded(3);
   const hot = 150;
   const readHot = (times: number): number => {
@@ -131,7 +133,7 @@ test('reading much once does not push out what is read often', () => {
 
 test('skewed reads: the cache serves most of them', () => {
   const count = 10_000;
-  const entries = new BlockEntries(count, (count / 10) * UNIT_BYTES, () => 4096);
+  const entries = new BlockEntries(count, (count / 10) * BLOCK_BYTES, () => 4096);
   const random = seeded(4);
   let hits = 0;
   for (let i = 0; i < 60_000; i++) {
@@ -143,7 +145,7 @@ test('skewed reads: the cache serves most of them', () => {
 
 test('frames that readers may look at are not reused, and bound what the cache takes', () => {
   const frames = 64;
-  const entries = new BlockEntries(1000, frames * UNIT_BYTES, () => 4096);
+  const entries = new BlockEntries(1000, frames * BLOCK_BYTES, () => 4096);
   const { memory } = entries;
   const { reader } = memory.addReader();
   for (let i = 0; i < frames; i++) entries.touch(i);
@@ -153,7 +155,7 @@ test('frames that readers may look at are not reused, and bound what the cache t
   for (let round = 0; round < 20; round++) for (let i = frames; i < frames + 30; i++) entries.touch(i);
   assert.is(memory.u32[seen >>> 2], before, 'what the reader found is still there');
   assert.ok(memory.retiredBytes > 0);
-  assert.ok(memory.retiredBytes <= (frames * UNIT_BYTES) / 8 + UNIT_BYTES);
+  assert.ok(memory.retiredBytes <= (frames * BLOCK_BYTES) / 8 + BLOCK_BYTES);
   memory.epochOf(reader).leave();
   memory.reclaim();
   assert.is(memory.retiredBytes, 0);
@@ -162,7 +164,7 @@ test('frames that readers may look at are not reused, and bound what the cache t
 });
 
 test('a frame that was never shown can be given back', () => {
-  const entries = new BlockEntries(3, 10 * UNIT_BYTES, () => 4096);
+  const entries = new BlockEntries(3, 10 * BLOCK_BYTES, () => 4096);
   const frame = entries.cache.admit(entries.at(1));
   assert.ok(frame > 0);
   assert.is(entries.word(1, FRAME_OFFSET), 0);
@@ -239,6 +241,20 @@ test('cached blocks make way for filters and indexes', () => {
   entries.cache.reserveForMetadata(6 * MIB);
   assert.is(entries.cache.usedBytes, 4 * MIB);
   assert.throws(() => entries.memory.mustAllocate(20 * MIB), /no memory for/);
+});
+
+test('blocks of any size take little more memory than their payloads, also after many evictions', () => {
+  const sizeOf = (i: number): number => 2_100 + ((i * 7_919) % 1_996);
+  const count = 30_000;
+  const entries = new BlockEntries(count, 40 * MIB, sizeOf);
+  const random = seeded(5);
+  for (let step = 0; step < 300_000; step++) entries.touch(Math.floor(random() * count));
+  let payloadBytes = 0;
+  for (let i = 0; i < count; i++) if (entries.word(i, FRAME_OFFSET) !== 0) payloadBytes += sizeOf(i);
+  assert.ok(entries.cache.evictions > count);
+  assert.ok(payloadBytes > 38 * MIB, `${payloadBytes / MIB} MiB are cached`);
+  const lastFrame = Math.max(...Array.from({ length: count }, (_, i) => entries.word(i, FRAME_OFFSET)));
+  assert.ok(lastFrame <= 44 * MIB, `in ${lastFrame / MIB} MiB`);
 });
 
 test.run();

@@ -5,7 +5,7 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { BuddyAllocator } from '../../../src/storage/tables/lookup/buddy_allocator.ts';
+import { ExtentAllocator } from '../../../src/storage/tables/lookup/extent_allocator.ts';
 import {
   MAX_READERS,
   SCRATCH_BYTES,
@@ -21,7 +21,7 @@ test('random allocations never overlap, and all merge back', () => {
   const step = fc.record({ kind: fc.integer({ min: 0, max: 9 }), size: fc.integer({ min: 1, max: 70 }) });
   fc.assert(
     fc.property(fc.array(step, { minLength: 20, maxLength: 200 }), fc.nat(), (steps, seed) => {
-      const units = new BuddyAllocator();
+      const units = new ExtentAllocator();
       const owner: number[] = [];
       const held: { first: number; count: number }[] = [];
       const take = (first: number, count: number): void => {
@@ -38,9 +38,7 @@ test('random allocations never overlap, and all merge back', () => {
       };
       for (const [i, { kind, size }] of steps.entries()) {
         if (kind === 0) {
-          const taken = (seed + i) % (size + 1);
-          const first = units.extend(size, taken);
-          if (taken > 0) take(first, taken);
+          units.extend(size);
         } else if (kind < 6) {
           const first = units.allocate(size);
           if (first >= 0) take(first, size);
@@ -56,31 +54,26 @@ test('random allocations never overlap, and all merge back', () => {
       }
       for (const { first, count } of held) give(first, count);
       assert.is(units.freeUnits, units.units);
-      // Free space is fully coalesced, so the largest power of two that fits can be allocated in one piece.
-      if (units.units > 0) {
-        const largest = 2 ** Math.floor(Math.log2(units.units));
-        assert.ok(units.allocate(largest) >= 0, `${largest} of ${units.units}`);
-      }
+      if (units.units > 0) assert.is(units.allocate(units.units), 0, 'the free space is one piece');
     }),
     { numRuns: 150 },
   );
 });
 
-test('the tail of a power of two is free at once', () => {
-  const units = new BuddyAllocator();
-  units.extend(64, 0);
-  assert.is(units.allocate(33), 0);
-  assert.is(units.freeUnits, 31);
-  assert.is(units.allocate(16), 48);
-  assert.is(units.allocate(8), 40);
-  assert.is(units.allocate(4), 36);
-  assert.is(units.allocate(3), -1, 'units 33 to 35 are free, but not a block of four');
-  assert.is(units.allocate(2), 34);
-  assert.is(units.allocate(1), 33);
-  assert.is(units.freeUnits, 0);
-  units.free(0, 64);
-  assert.is(units.allocate(64), 0);
-  assert.throws(() => units.extend(2 ** 21, 0), /more than the allocator/);
+test('allocations leave no gaps, and take the smallest hole that fits', () => {
+  const units = new ExtentAllocator();
+  units.extend(64);
+  assert.equal(
+    [13, 1, 5, 1, 44, 1].map((count) => units.allocate(count)),
+    [0, 13, 14, 19, 20, -1],
+  );
+  units.free(14, 5);
+  units.free(0, 13);
+  units.free(20, 44);
+  assert.equal(
+    [45, 5, 14, 13].map((count) => units.allocate(count)),
+    [-1, 14, 20, 0],
+  );
 });
 
 test('memory grows, and its bytes stay', () => {

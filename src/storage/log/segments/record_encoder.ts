@@ -6,6 +6,7 @@
  * must be written synchronously.
  */
 import type { Entry } from '../../../raft/types.ts';
+import { bulkCrc32 } from '../../bulk_checksum.ts';
 import { crc32 } from '../../crc32.ts';
 import { RECORD_HEADER_BYTES, recordBytes, writeRecordHeader } from './format.ts';
 
@@ -15,7 +16,7 @@ const COPY_LIMIT_BYTES = 4 * 1024;
 const NO_DATA = new Uint8Array(0);
 
 export class RecordEncoder {
-  readonly parts: Uint8Array[] = [];
+  parts: Uint8Array[] = [];
   readonly #reusedBuffer = new Uint8Array(new ArrayBuffer(SCRATCH_BYTES));
   readonly #reusedView = new DataView(this.#reusedBuffer.buffer);
   #scratch = this.#reusedBuffer;
@@ -30,7 +31,7 @@ export class RecordEncoder {
 
   /** Starts a new write. `seed` is the segment's CRC seed, and `synced` is the durable log position. */
   begin(seed: number, synced: number): void {
-    this.parts.length = 0;
+    this.parts = [];
     this.#scratch = this.#reusedBuffer;
     this.#view = this.#reusedView;
     this.#start = 0;
@@ -44,7 +45,7 @@ export class RecordEncoder {
   }
 
   record(kind: number, index: number, term: number, data: Uint8Array = NO_DATA): void {
-    const length = data.byteLength;
+    const length = data.length;
     const copied = length <= COPY_LIMIT_BYTES;
     const size = recordBytes(length);
     this.#reserve(copied ? size : RECORD_HEADER_BYTES + 8);
@@ -54,8 +55,7 @@ export class RecordEncoder {
     if (copied) {
       scratch.set(data, at + RECORD_HEADER_BYTES);
       const end = at + size;
-      const padFrom = at + RECORD_HEADER_BYTES + length;
-      if (padFrom < end) scratch.fill(0, padFrom, end);
+      for (let pad = at + RECORD_HEADER_BYTES + length; pad < end; pad++) scratch[pad] = 0;
       this.#view.setUint32(at, crc32(this.#slice(at, end), this.#seed), true);
       this.#fill = end;
       return;
@@ -63,7 +63,7 @@ export class RecordEncoder {
     const headerEnd = at + RECORD_HEADER_BYTES;
     const padding = size - RECORD_HEADER_BYTES - length;
     scratch.fill(0, headerEnd, headerEnd + padding);
-    let crc = crc32(data, crc32(scratch.subarray(at, headerEnd), this.#seed));
+    let crc = bulkCrc32(data, crc32(scratch.subarray(at, headerEnd), this.#seed));
     if (padding > 0) crc = crc32(scratch.subarray(headerEnd, headerEnd + padding), crc);
     this.#view.setUint32(at, crc, true);
     this.parts.push(scratch.subarray(this.#start, headerEnd), data);
@@ -80,12 +80,12 @@ export class RecordEncoder {
 
   #slice(start: number, end: number): Uint8Array {
     if (start !== 0 || this.#scratch !== this.#reusedBuffer) return this.#scratch.subarray(start, end);
-    if (this.#lastView.byteLength !== end) this.#lastView = this.#reusedBuffer.subarray(0, end);
+    if (this.#lastView.length !== end) this.#lastView = this.#reusedBuffer.subarray(0, end);
     return this.#lastView;
   }
 
   #reserve(bytes: number): void {
-    if (this.#fill + bytes <= this.#scratch.byteLength) return;
+    if (this.#fill + bytes <= this.#scratch.length) return;
     if (this.#fill > this.#start) this.parts.push(this.#scratch.subarray(this.#start, this.#fill));
     this.#scratch = new Uint8Array(new ArrayBuffer(SCRATCH_BYTES));
     this.#view = new DataView(this.#scratch.buffer);

@@ -68,8 +68,8 @@ export function sizeOf(
   mark: ControlRecord | undefined,
 ): number {
   let bytes = hardState ? HARD_STATE_BYTES : 0;
-  for (let i = 0; i < entries.length; i++) bytes += recordBytes(entries[i]!.data.byteLength);
-  if (mark !== undefined) bytes += recordBytes(mark.data.byteLength);
+  for (let i = 0; i < entries.length; i++) bytes += recordBytes(entries[i]!.data.length);
+  if (mark !== undefined) bytes += recordBytes(mark.data.length);
   return bytes;
 }
 
@@ -83,8 +83,8 @@ export function recordWritten(
   for (let i = 0; i < entries.length; i++) {
     const { index, term, data } = entries[i]!;
     if (index !== positions.next) positions.truncate(index);
-    positions.push(position, data.byteLength);
-    position += recordBytes(data.byteLength);
+    positions.push(position, data.length);
+    position += recordBytes(data.length);
     written.index = index;
     written.term = term;
   }

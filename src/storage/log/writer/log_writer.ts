@@ -181,7 +181,7 @@ export class LogWriter implements SealableLog {
     this.#single[0] = entry;
     this.#isTorn = false;
     try {
-      if (this.#tryWrite(false, this.#single, undefined, recordBytes(entry.data.byteLength))) return true;
+      if (this.#tryWrite(false, this.#single, undefined, recordBytes(entry.data.length))) return true;
       // No retry overwrites the partial entry, so it could reappear after a restart.
       if (this.#isTorn) throw new Error('the disk is full, and part of an entry cannot be taken back');
       return false;

@@ -29,6 +29,8 @@ export const MAX_CACHED_BLOCK_BYTES = 256 * 1024;
 /** Maximum reference counts that one eviction decrements before it evicts the next frame regardless. */
 const MAX_SECOND_CHANCES = 64;
 const MIN_WINDOW = 16;
+/** The eviction clock has one slot for every 2 KiB of memory. */
+const SLOT_SHIFT = 11;
 /**
  * Tolerated fragmentation. When free memory exceeds this plus a quarter of the capacity, the cache evicts
  * frames instead of growing the memory.
@@ -51,7 +53,7 @@ export class BlockCache {
   admissions = 0;
   evictions = 0;
   readonly #memory: TableMemory;
-  /** Maps a frame's first unit number to the index entry that owns the frame. 0 where no frame starts. */
+  /** Maps `slotOf` each frame to the index entry that owns the frame. 0 where no frame starts. */
   #owners = new Uint32Array(0);
   #clockHand = 0;
   /** Logical clock: the number of misses seen by the admission filter. */
@@ -106,9 +108,8 @@ export class BlockCache {
     }
     const frame = this.#allocate(bytes);
     if (frame === 0) return 0;
-    const unit = this.#memory.unitOf(frame);
-    if (unit >= this.#owners.length) this.#growOwners();
-    this.#owners[unit] = entry;
+    if (slotOf(frame) >= this.#owners.length) this.#growOwners();
+    this.#owners[slotOf(frame)] = entry;
     this.usedBytes += bytes;
     this.frames++;
     this.admissions++;
@@ -124,7 +125,7 @@ export class BlockCache {
 
   /** Frees a frame that was never published. */
   cancel(entry: number, frame: number): void {
-    const bytes = this.#untrack(entry, this.#memory.unitOf(frame));
+    const bytes = this.#untrack(entry, frame);
     this.#memory.free(frame, bytes);
   }
 
@@ -161,9 +162,9 @@ export class BlockCache {
     const owners = this.#owners;
     let secondChances = MAX_SECOND_CHANCES;
     for (;;) {
-      const unit = this.#clockHand;
-      this.#clockHand = unit + 1 < owners.length ? unit + 1 : 0;
-      const entry = owners[unit]!;
+      const slot = this.#clockHand;
+      this.#clockHand = slot + 1 < owners.length ? slot + 1 : 0;
+      const entry = owners[slot]!;
       if (entry === 0) continue;
       const word = (entry + RECENCY) >>> 2;
       const count = Atomics.load(u32, word);
@@ -182,12 +183,12 @@ export class BlockCache {
 
   /** REQUIRES: new readers can no longer reach the frame. */
   #retire(entry: number, frame: number): void {
-    this.#memory.retire(frame, this.#untrack(entry, this.#memory.unitOf(frame)));
+    this.#memory.retire(frame, this.#untrack(entry, frame));
   }
 
-  #untrack(entry: number, unit: number): number {
+  #untrack(entry: number, frame: number): number {
     const bytes = frameBytes(this.#memory.u32[(entry + RAW_LENGTH) >>> 2]!);
-    this.#owners[unit] = 0;
+    this.#owners[slotOf(frame)] = 0;
     this.usedBytes -= bytes;
     this.frames--;
     return bytes;
@@ -206,12 +207,18 @@ export class BlockCache {
   }
 
   #growOwners(): void {
-    const owners = new Uint32Array(Math.max(this.#memory.unitCount, 2 * this.#owners.length));
+    const owners = new Uint32Array(Math.max(slotOf(this.#memory.u8.length), 2 * this.#owners.length));
     owners.set(this.#owners);
     this.#owners = owners;
   }
 }
 
-function frameBytes(rawLength: number): number {
-  return (rawLength + UNIT_BYTES - 1) & -UNIT_BYTES;
+/** No two frames share a slot, because none is smaller than one. */
+function slotOf(frame: number): number {
+  return frame >>> SLOT_SHIFT;
+}
+
+/** Returns the memory that the cache takes for a payload. */
+export function frameBytes(rawLength: number): number {
+  return Math.max(1 << SLOT_SHIFT, (rawLength + UNIT_BYTES - 1) & -UNIT_BYTES);
 }

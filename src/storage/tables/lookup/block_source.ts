@@ -9,8 +9,8 @@
  * - An uncached payload is valid until the next block is loaded or `release` is called.
  */
 
+import { BlockChecksum } from '../../block_checksum.ts';
 import { crc32 } from '../../crc32.ts';
-import { BlockChecksum } from '../format/block_checksum.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN } from '../format/format.ts';
 import { INDEX_ENTRY } from '../format/index_section.ts';

@@ -4,7 +4,7 @@
  * `TableViews`. One thread writes it through `TableMemory`.
  *
  *     0         65536    69632                                           end
- *     | statics | header | arena: units of 4 KiB under a buddy allocator |
+ *     | statics | header | arena: units of 256 B (extent_allocator.ts)   |
  *
  * The header holds the epoch words (shared/epochs.ts). The published version is the u32 at header offset 4.
  *
@@ -27,15 +27,15 @@ import {
   type WasmExports,
   type WasmMemory,
 } from '../../wasm_module.ts';
-import { BuddyAllocator } from './buddy_allocator.ts';
+import { ExtentAllocator } from './extent_allocator.ts';
 
 const HEADER = 65536;
 const VERSION_WORD = (HEADER + 4) >>> 2;
 export const MAX_READERS = 62;
 const ARENA = HEADER + 4096;
-export const UNIT_BYTES = 4096;
-const UNIT_SHIFT = 12;
-const GROWTH_UNITS = (4 * 1024 * 1024) / UNIT_BYTES;
+export const UNIT_BYTES = 256;
+const UNIT_SHIFT = 8;
+const GROWTH_BYTES = 4 * 1024 * 1024;
 /** Addresses stay below 2 GiB, so that they never turn negative. */
 const ADDRESS_LIMIT = 2 ** 31 - WASM_PAGE_BYTES;
 
@@ -126,7 +126,7 @@ export interface ReaderSlot {
 
 /** The writer's side: allocation, publication, reclamation. */
 export class TableMemory extends TableViews {
-  readonly #units = new BuddyAllocator();
+  readonly #units = new ExtentAllocator();
   readonly maximumBytes: number;
   /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
   onOutOfMemory: () => boolean = () => false;
@@ -154,12 +154,7 @@ export class TableMemory extends TableViews {
   get retiredBytes(): number {
     return this.#retiredUnits * UNIT_BYTES;
   }
-  /** Exclusive upper bound on the results of `unitOf`. */
-  get unitCount(): number {
-    return this.#units.units;
-  }
-
-  unitOf(address: number): number {
+  #unitOf(address: number): number {
     return (address - ARENA) >>> UNIT_SHIFT;
   }
 
@@ -196,7 +191,7 @@ export class TableMemory extends TableViews {
 
   /** Frees memory immediately. No other thread may be able to access it. */
   free(address: number, bytes: number): void {
-    this.#units.free(this.unitOf(address), unitsOf(bytes));
+    this.#units.free(this.#unitOf(address), unitsOf(bytes));
   }
 
   /** Frees unreachable memory once no reader thread can still be accessing it. */
@@ -206,7 +201,7 @@ export class TableMemory extends TableViews {
       return;
     }
     const count = unitsOf(bytes);
-    this.#retired.push(this.unitOf(address), count, this.#epochs.stamp());
+    this.#retired.push(this.#unitOf(address), count, this.#epochs.stamp());
     this.#retiredUnits += count;
     this.reclaim();
   }
@@ -253,36 +248,28 @@ export class TableMemory extends TableViews {
     this.reclaim();
   }
 
-  /**
-   * Grows the arena and allocates `bytes`. Returns 0 on failure. Adds a few megabytes and at least one whole
-   * buddy block, so that the space is reusable once freed.
-   */
+  /** Grows the arena and allocates `bytes`. Returns 0 on failure. */
   #grow(bytes: number): number {
-    const units = this.#units;
-    const count = unitsOf(bytes);
-    const block = units.unitsForBlock(count);
-    const added = Math.max(block, GROWTH_UNITS);
-    // Near the memory limit, fall back to smaller growth steps.
-    return (
-      this.#growBy(added, count, false) ||
-      this.#growBy(block, count, false) ||
-      this.#growBy(count, count, true)
-    );
+    // Grow in proportion, because each step can cause a full garbage collection in every thread. Near the
+    // memory limit, fall back to smaller steps.
+    const steps = [Math.max(GROWTH_BYTES, this.arenaBytes / 4), GROWTH_BYTES, 0];
+    const grown = steps.some((stepBytes) => this.#growBy(Math.max(bytes, stepBytes)));
+    return grown ? this.allocateWithoutGrowing(bytes) : 0;
   }
 
-  #growBy(added: number, count: number, atEnd: boolean): number {
-    const pages = Math.ceil((added * UNIT_BYTES) / WASM_PAGE_BYTES);
-    if (this.u8.byteLength + pages * WASM_PAGE_BYTES > this.maximumBytes) return 0;
+  #growBy(bytes: number): boolean {
+    const pages = Math.ceil(bytes / WASM_PAGE_BYTES);
+    if (this.u8.length + pages * WASM_PAGE_BYTES > this.maximumBytes) return false;
     try {
       this.memory.grow(pages);
     } catch (error) {
       // The system is out of memory.
-      if (error instanceof RangeError) return 0;
+      if (error instanceof RangeError) return false;
       throw error;
     }
     this.refresh();
-    const first = this.#units.extend((pages * WASM_PAGE_BYTES) / UNIT_BYTES, atEnd ? count : 0);
-    return ARENA + (atEnd ? first : this.#units.allocate(count)) * UNIT_BYTES;
+    this.#units.extend((pages * WASM_PAGE_BYTES) >>> UNIT_SHIFT);
+    return true;
   }
 }
 

@@ -17,9 +17,9 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { u32At } from '../../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../../record.ts';
+import { BlockChecksum } from '../../block_checksum.ts';
 import type { EpochReader } from '../../shared/epochs.ts';
 import type { SharedTreeSlot } from '../../tree.ts';
-import { BlockChecksum } from '../format/block_checksum.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN, tablePath } from '../format/format.ts';
 import { INDEX_ENTRY } from '../format/index_section.ts';

@@ -13,6 +13,7 @@
  */
 
 import { KvError } from '../../../errors.ts';
+import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
 import {
   createWasmMemory,
   instantiateWasm,
@@ -21,7 +22,6 @@ import {
   type WasmExports,
   type WasmMemory,
 } from '../../wasm_module.ts';
-import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../format/block_checksum.ts';
 
 const FIRST_ADDRESS = WASM_PAGE_BYTES;
 const INITIAL_BYTES = 2 * 1024 * 1024;

@@ -18,8 +18,8 @@
 
 import { KvError } from '../../../errors.ts';
 import type { StoredRecord } from '../../../record.ts';
+import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
 import { WASM_PAGE_BYTES, type WasmExports, type WasmMemory } from '../../wasm_module.ts';
-import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../format/block_checksum.ts';
 import {
   BLOCK,
   BLOCK_LIST_BYTES,

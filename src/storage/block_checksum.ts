@@ -2,8 +2,8 @@
  * Computes the CRC-32 of bytes in WebAssembly memory. assembly/crc_fold.ts folds them into a short tail, and
  * zlib checksums that tail.
  */
-import { crc32 } from '../../crc32.ts';
-import type { WasmExports } from '../../wasm_module.ts';
+import { crc32 } from './crc32.ts';
+import type { WasmExports } from './wasm_module.ts';
 
 // Length of the folded tail. Must match assembly/crc_fold.ts.
 const TAIL_BYTES = 304;
@@ -23,12 +23,12 @@ export class BlockChecksum {
     this.#tail = new Uint8Array(buffer, scratchAt, TAIL_BYTES);
   }
 
-  of(address: number, length: number): number {
+  of(address: number, length: number, seed = 0): number {
     if (length < TAIL_BYTES) {
       this.#wasm.copyBytes(this.#scratchAt, address, length);
-      return crc32(this.#tail.subarray(0, length));
+      return crc32(this.#tail.subarray(0, length), seed);
     }
-    this.#wasm.foldCrc(address, length, this.#scratchAt);
+    this.#wasm.foldCrc(address, length, this.#scratchAt, seed);
     return crc32(this.#tail, TAIL_SEED);
   }
 }

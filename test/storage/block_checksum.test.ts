@@ -2,9 +2,10 @@
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import * as assert from 'uvu/assert';
-import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../../src/storage/tables/format/block_checksum.ts';
-import { MergeMemory } from '../../../src/storage/tables/merge/merge_memory.ts';
-import { test } from '../../suite.ts';
+import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../src/storage/block_checksum.ts';
+import { bulkCrc32 } from '../../src/storage/bulk_checksum.ts';
+import { MergeMemory } from '../../src/storage/tables/merge/merge_memory.ts';
+import { test } from '../suite.ts';
 
 const data = createHash('shake128', { outputLength: 3_000_000 }).update('seed').digest();
 
@@ -32,6 +33,17 @@ test('it writes only to its scratch, and reads nothing behind the message', () =
     assert.is(checksum.of(bytes.length - length, length), crc32(expected.subarray(-length)));
   bytes.set(expected.subarray(scratchAt, scratchAt + CHECKSUM_SCRATCH_BYTES), scratchAt);
   assert.ok(expected.equals(bytes));
+});
+
+test('the bulk checksum continues from any seed, whatever is left for its last chunk', () => {
+  let seed = 0xffffffff;
+  for (const base of [0, 4_000, 32_700, 65_500])
+    for (let length = base; length < base + 800; length++) {
+      const bytes = data.subarray(length % 9, (length % 9) + length);
+      const expected = crc32(bytes, seed);
+      assert.is(bulkCrc32(bytes, seed), expected, `${length} bytes`);
+      seed = expected;
+    }
 });
 
 test.run();
