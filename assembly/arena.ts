@@ -117,7 +117,7 @@ export function resetArena(slots: u32): void {
 /**
  * Grows the memory until `bytes` plus the slack fit after `top`. Returns false if it cannot grow that far.
  */
-export function ensureRoom(bytes: u32): bool {
+export function ensureCapacity(bytes: u32): bool {
   const end = (load<u32>(TOP) as u64) + (bytes as u64) + (SLACK as u64);
   const have = (memory.size() as u64) << PAGE_SHIFT;
   if (end <= have) return true;
@@ -128,7 +128,7 @@ export function ensureRoom(bytes: u32): bool {
   return memory.grow(((missing + 0xffff) >> PAGE_SHIFT) as i32) >= 0;
 }
 
-/** REQUIRES: ensureRoom(bytes). */
+/** REQUIRES: ensureCapacity(bytes). */
 export function allocate(bytes: u32): u32 {
   const block = load<u32>(TOP);
   assert((block & 7) == 0, 'the arena lost its alignment');
@@ -141,11 +141,11 @@ export function allocate(bytes: u32): u32 {
  * Reserves space for a tower, its node of at most `nodeBytes`, and `arenaBytes` more. Returns false and
  * changes nothing if out of memory.
  */
-export function reserveRoom(towerBytes: u32, nodeBytes: u32, arenaBytes: u32): bool {
-  if (load<u32>(NODE_TOP) + nodeBytes <= load<u32>(NODE_END)) return ensureRoom(arenaBytes);
+export function reserveCapacity(towerBytes: u32, nodeBytes: u32, arenaBytes: u32): bool {
+  if (load<u32>(NODE_TOP) + nodeBytes <= load<u32>(NODE_END)) return ensureCapacity(arenaBytes);
   const needBytes = align8(towerBytes + nodeBytes + 8);
   const slabBytes = needBytes > NODE_SLAB_BYTES ? needBytes : NODE_SLAB_BYTES;
-  if (!ensureRoom(slabBytes + arenaBytes + 16)) return false;
+  if (!ensureCapacity(slabBytes + arenaBytes + 16)) return false;
   const slab = allocate(slabBytes);
   store<u32>(NODE_TOP, alignNode(slab + towerBytes));
   store<u32>(NODE_END, slab + slabBytes);

@@ -20,10 +20,10 @@ import {
 } from './entry';
 
 export const MALFORMED: i32 = -1;
-export const NOT_HERE: i32 = 0;
+export const ABSENT: i32 = 0;
 export const FOUND: i32 = 1;
 /** Every record in the block sorts before the search target. */
-export const BEYOND: i32 = 2;
+export const PAST_BLOCK_END: i32 = 2;
 
 /** Returns the end address of a payload's entries, or 0 if the payload is malformed. */
 function entriesEnd(payload: u32, length: u32): u32 {
@@ -165,8 +165,8 @@ function revisionOfSkimmed(): f64 {
  * Searches one block for the newest version of a key at or below `revision`. Returns:
  * - FOUND: `descriptor` is filled in. Its key is in `keyBuffer`, which must hold MAX_ENTRY_KEY bytes plus
  *   slack.
- * - NOT_HERE: there is no such version in this or any later block.
- * - BEYOND: the version may be in the next block.
+ * - ABSENT: there is no such version in this or any later block.
+ * - PAST_BLOCK_END: the version may be in the next block.
  * - MALFORMED: the block is corrupt.
  *
  * Skipped entries are not decoded and their keys are not rebuilt. An entry's common prefix with the search
@@ -211,11 +211,11 @@ export function seekInBlock(
     const shared = skimShared;
     previousLength = shared + skimUnshared;
     if (shared == 0) common = 0;
-    if (shared < common) return NOT_HERE;
+    if (shared < common) return ABSENT;
     if (shared == common) {
       common += sharedPrefix(skimSuffix, skimUnshared, key + common, keyLength - common);
       if (common == keyLength) {
-        if (previousLength > keyLength) return NOT_HERE;
+        if (previousLength > keyLength) return ABSENT;
         if (revisionOfSkimmed() <= revision) {
           if (readEntry(at, end, keyLength, descriptor) != next) return MALFORMED;
           copyShort(keyBuffer, key, keyLength);
@@ -223,10 +223,10 @@ export function seekInBlock(
           return FOUND;
         }
       } else if (common < previousLength) {
-        if (load<u8>(skimSuffix + common - shared) > load<u8>(key + common)) return NOT_HERE;
+        if (load<u8>(skimSuffix + common - shared) > load<u8>(key + common)) return ABSENT;
       }
     }
     at = next;
   }
-  return BEYOND;
+  return PAST_BLOCK_END;
 }

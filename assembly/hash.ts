@@ -5,7 +5,7 @@
 // be read, without affecting the result.
 
 const MULTIPLIER: u64 = 0x9e3779b97f4a7c15;
-const FINISH: u64 = 0xd6e8feb86659fd93;
+const FINAL_MULTIPLIER: u64 = 0xd6e8feb86659fd93;
 
 function mix(state: u64, word: u64): u64 {
   const product = (state ^ word) * MULTIPLIER;
@@ -18,7 +18,7 @@ export function hashBytes(key: u32, length: u32, seed: u64): u64 {
   for (; at + 8 <= length; at += 8) state = mix(state, load<u64>(key + at));
   const rest = length - at;
   if (rest != 0) state = mix(state, load<u64>(key + at) << ((64 - (rest << 3)) as u64));
-  state *= FINISH;
+  state *= FINAL_MULTIPLIER;
   return state ^ (state >> 32);
 }
 

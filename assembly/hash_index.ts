@@ -12,14 +12,14 @@
 // therefore accesses memory sequentially and can run in one step: a few milliseconds for 300,000 keys,
 // including page faults.
 
-import { allocate, ensureRoom, HASH_TABLE } from './arena';
+import { allocate, ensureCapacity, HASH_TABLE } from './arena';
 import { equalBytes } from './compare';
 import { nodeKey, nodeKeyLength } from './skiplist';
 
 const SLOTS: u32 = 8;
 const MAX_LOG2: u32 = 26;
 
-/** REQUIRES: ensureRoom(tableBytes(log2)). */
+/** REQUIRES: ensureCapacity(tableBytes(log2)). */
 function createTable(log2: u32): u32 {
   const slots: u32 = 1 << log2;
   const table = allocate(SLOTS + (slots << 3));
@@ -64,7 +64,7 @@ function insertSlot(table: u32, fragment: u32, slot: u64): void {
 
 /**
  * Adds a node whose key is not yet in the index.
- * REQUIRES: `makeIndexRoom` was called first.
+ * REQUIRES: `growIndexIfFull` was called first.
  */
 export function addToIndex(node: u32, fragment: u32): void {
   insertSlot(load<u32>(HASH_TABLE), fragment, ((node as u64) << 32) | (fragment as u64));
@@ -75,12 +75,12 @@ export function addToIndex(node: u32, fragment: u32): void {
  * longer. It cannot fill up: a key takes at least 68 bytes, so a memory that lacks 16 more bytes per slot
  * runs out before the load factor reaches 14/16.
  */
-export function makeIndexRoom(keyCount: u32): void {
+export function growIndexIfFull(keyCount: u32): void {
   const old = load<u32>(HASH_TABLE);
   const slots = load<u32>(old, 4);
   if (keyCount < (slots >> 1) + (slots >> 3)) return;
   const log2: u32 = 33 - load<u32>(old);
-  if (log2 > MAX_LOG2 || !ensureRoom(tableBytes(log2))) {
+  if (log2 > MAX_LOG2 || !ensureCapacity(tableBytes(log2))) {
     assert(keyCount < slots - (slots >> 4), 'the hash index is overfull');
     return;
   }

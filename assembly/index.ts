@@ -14,12 +14,12 @@ export { deferLinks, linkAll } from './skiplist';
 import { cursorNodeOf, cursorVersionOf, HEAD, STAGE_BYTES, stage, TAIL, useSlot } from './arena';
 import { compareBytes } from './compare';
 import {
+  clearCachedLookup,
   collectKeys,
   collectVersions,
   commitPut,
   findLatest,
   findStaged,
-  forgetFound,
   reservePut,
   resetMemtable,
   versionAt,
@@ -44,7 +44,7 @@ export function setSlot(index: u32): void {
 
 /** Copies faster than JavaScript can in shared memory. The target may be the key stage. */
 export function copyBytes(target: u32, source: u32, length: u32): void {
-  forgetFound();
+  clearCachedLookup();
   memory.copy(target, source, length);
 }
 
@@ -54,8 +54,9 @@ export function reserve(keyLength: u32, valueLength: u32): u32 {
 }
 
 /**
- * Commits a put whose key and value are already in place. `valueWord` is as in memtable.ts, without the TERM
- * bit. Returns 0 on success. Returns 1 and changes nothing if `modRevision` is not above the key's newest
+ * Commits a put whose key and value are already in place. `valueWord` is as in memtable.ts, without
+ * HAS_TRAILER.
+ * Returns 0 on success. Returns 1 and changes nothing if `modRevision` is not above the key's newest
  * revision.
  */
 export function commit(
@@ -98,7 +99,7 @@ export function findAt(keyLength: u32, revision: f64): u32 {
  * Returns the first node at or after the staged key (strictly after if `after` is 1), or 0 if there is none.
  */
 export function seek(keyLength: u32, after: u32): u32 {
-  forgetFound();
+  clearCachedLookup();
   linkAll();
   const node = nextNode(findBefore(stage(), keyLength));
   if (node == 0 || after == 0) return node;
@@ -113,7 +114,7 @@ export function nodeOf(keyLength: u32): u32 {
 
 /** Returns the last node before the staged key, or 0 if there is none. */
 export function seekBefore(keyLength: u32): u32 {
-  forgetFound();
+  clearCachedLookup();
   linkAll();
   const node = findBefore(stage(), keyLength);
   return node == HEAD ? 0 : node;

@@ -1,7 +1,7 @@
 // The memtable: one node per key, each with a chain of the key's versions, newest first.
 //
 //   version   +0  u32 older         the previous version, 0 for the oldest
-//             +4  u32 valueWord     bits 0 to 23: valueLength; 24 to 26: phase; 31: a term follows
+//             +4  u32 valueWord     bits 0 to 23: valueLength; 24 to 26: phase; 31: a trailer follows
 //             +8  f64 modRevision
 //             +16 f64 createRevision
 //             +24 f64 version
@@ -10,11 +10,10 @@
 //             +40 u32 jump          skip pointer to an older version, 0 for the oldest
 //             +44 u32 depth         1 for the oldest, one more for each newer one
 //             +48+phase value       valueLength bytes
-//             [+48+align8(phase+valueLength)  term: i64 lease, f64 expiresAtMs]   if either is nonzero
+//             [+48+align8(phase+valueLength)  trailer: i64 lease, f64 expiresAtMs]   if either is nonzero
 //
-// Here "term" means the lease and expiry fields, not a Raft term. `phase` is the low three bits of the source
-// value's address: JavaScript copies word by word into shared memory only if source and target have the same
-// alignment.
+// `phase` is the low three bits of the source value's address: JavaScript copies word by word into shared
+// memory only if source and target have the same alignment.
 //
 // Invariants:
 // - modRevision strictly decreases along `older`.
@@ -30,14 +29,14 @@ import {
   BATCH_ENTRIES,
   batch,
   DATA_BYTES,
-  ensureRoom,
+  ensureCapacity,
   HASH_SEED,
   HEAD,
   KEY_COUNT,
   LARGEST_REVISION,
   NODE_TOP,
   RECORD_COUNT,
-  reserveRoom,
+  reserveCapacity,
   resetArena,
   SMALLEST_REVISION,
   setCursor,
@@ -46,7 +45,7 @@ import {
 } from './arena';
 import { equalBytes } from './compare';
 import { fragmentOf } from './hash';
-import { addToIndex, findNode, makeIndexRoom, resetIndex, tableBytes } from './hash_index';
+import { addToIndex, findNode, growIndexIfFull, resetIndex, tableBytes } from './hash_index';
 import {
   insertNode,
   maxNodeBytes,
@@ -61,9 +60,9 @@ import {
 } from './skiplist';
 
 const VERSION_VALUE: u32 = 48;
-const TERM_BYTES: u32 = 16;
+const TRAILER_BYTES: u32 = 16;
 const TOMBSTONE: u32 = 1;
-const TERM: u32 = 0x80000000;
+const HAS_TRAILER: u32 = 0x80000000;
 const PHASE_SHIFT: u32 = 24;
 const LENGTH_MASK: u32 = 0xffffff;
 const PHASE_MASK: u32 = 7;
@@ -89,10 +88,10 @@ export function describeVersion(descriptor: u32, node: u32, version: u32): void 
   store<u32>(descriptor, version + VERSION_VALUE + ((word >> PHASE_SHIFT) & PHASE_MASK), 8);
   store<u32>(descriptor, word & LENGTH_MASK, 12);
   for (let at: u32 = 0; at < 24; at += 8) store<u64>(descriptor + 16 + at, load<u64>(version + 8 + at));
-  const term = (word & TERM) != 0;
+  const hasTrailer = (word & HAS_TRAILER) != 0;
   const place = version + versionBytes(word);
-  store<i64>(descriptor, term ? load<i64>(place) : 0, 40);
-  store<f64>(descriptor, term ? load<f64>(place, 8) : 0, 48);
+  store<i64>(descriptor, hasTrailer ? load<i64>(place) : 0, 40);
+  store<f64>(descriptor, hasTrailer ? load<f64>(place, 8) : 0, 48);
   store<u32>(descriptor, load<u32>(version, 32), 56);
   store<u32>(descriptor, load<u32>(version, 36), 60);
 }
@@ -116,8 +115,8 @@ function depth(version: u32): u32 {
  */
 export function resetMemtable(slotsLog2: u32, seed: u64, threads: u32): bool {
   resetArena(threads);
-  forgetFound();
-  if (!ensureRoom(tableBytes(slotsLog2))) return false;
+  clearCachedLookup();
+  if (!ensureCapacity(tableBytes(slotsLog2))) return false;
   resetIndex(slotsLog2);
   resetSkiplist();
   store<u64>(HASH_SEED, seed);
@@ -127,8 +126,8 @@ export function resetMemtable(slotsLog2: u32, seed: u64, threads: u32): bool {
 
 /** Reserves space for one put. Returns false and changes nothing if out of memory. */
 export function reservePut(keyLength: u32, valueLength: u32): bool {
-  const arenaBytes = align8(VERSION_VALUE + MAX_PHASE + valueLength) + TERM_BYTES;
-  return reserveRoom(nextTowerBytes(), maxNodeBytes(keyLength), arenaBytes);
+  const arenaBytes = align8(VERSION_VALUE + MAX_PHASE + valueLength) + TRAILER_BYTES;
+  return reserveCapacity(nextTowerBytes(), maxNodeBytes(keyLength), arenaBytes);
 }
 
 /**
@@ -157,23 +156,23 @@ export function commitPut(
   const node = foundNode;
   const previous = node == 0 ? 0 : nodeVersions(node);
   if (previous != 0 && modRevision(previous) >= revision) return PUT_STALE;
-  const term = lease != 0 || expiresAtMs != 0;
+  const hasTrailer = lease != 0 || expiresAtMs != 0;
   const bytes = versionBytes(word);
-  const version = allocate(term ? bytes + TERM_BYTES : bytes);
+  const version = allocate(hasTrailer ? bytes + TRAILER_BYTES : bytes);
   store<u32>(version, previous);
-  store<u32>(version, term ? word | TERM : word, 4);
+  store<u32>(version, hasTrailer ? word | HAS_TRAILER : word, 4);
   store<f64>(version, revision, 8);
   store<f64>(version, createRevision, 16);
   store<f64>(version, count, 24);
   store<u32>(version, subRevision, 32);
   store<u32>(version, flags, 36);
-  if (term) {
+  if (hasTrailer) {
     store<i64>(version + bytes, lease);
     store<f64>(version + bytes, expiresAtMs, 8);
   }
   setJump(version, previous);
   if (node == 0) {
-    makeIndexRoom(load<u32>(KEY_COUNT));
+    growIndexIfFull(load<u32>(KEY_COUNT));
     const created = load<u32>(NODE_TOP);
     store<u32>(NODE_TOP, insertNode(created, keyLength, version));
     addToIndex(created, fragment);
@@ -213,7 +212,7 @@ let foundFragment: u32 = 0;
 let foundNode: u32 = 0;
 
 /** Invalidates the cached lookup. Called when the staged key changes. */
-export function forgetFound(): void {
+export function clearCachedLookup(): void {
   foundLength = 0;
 }
 

@@ -61,9 +61,9 @@ let inputCount: u32 = 0;
 let order: u32 = 0;
 let orderCount: u32 = 0;
 /** Number of inputs whose first block has been loaded. */
-let placed: u32 = 0;
+let startedInputs: u32 = 0;
 /** The input that has exhausted its block, or 0 if none. */
-let pulled: u32 = 0;
+let exhaustedInput: u32 = 0;
 let reverse: bool = false;
 /**
  * Bounds of the merge. SEEKING inputs start at the seek key. The stop key is exclusive, or inclusive in
@@ -101,8 +101,8 @@ export function startMerge(
   inputCount = count;
   order = orderArea;
   orderCount = 0;
-  placed = 0;
-  pulled = 0;
+  startedInputs = 0;
+  exhaustedInput = 0;
   lastKey = lastKeyArea;
   lastKeyLength = 0;
   hasLast = false;
@@ -250,27 +250,27 @@ function insert(input: u32): void {
  * Loads blocks until every input is in `order` or exhausted. Returns DONE, or the status of the load that
  * failed.
  */
-export function settle(): u32 {
-  if (pulled == 0 && placed == inputCount) return DONE;
-  if (pulled != 0) {
-    const status = loadBlock(pulled);
+export function prepareInputs(): u32 {
+  if (exhaustedInput == 0 && startedInputs == inputCount) return DONE;
+  if (exhaustedInput != 0) {
+    const status = loadBlock(exhaustedInput);
     if (status != DONE) return status;
-    if (currentOf(pulled) != 0) insert(pulled);
-    pulled = 0;
+    if (currentOf(exhaustedInput) != 0) insert(exhaustedInput);
+    exhaustedInput = 0;
   }
-  while (placed < inputCount) {
-    const input = inputs + placed * INPUT_BYTES;
+  while (startedInputs < inputCount) {
+    const input = inputs + startedInputs * INPUT_BYTES;
     const status = loadBlock(input);
     if (status != DONE) return status;
     if (currentOf(input) != 0) insert(input);
-    placed++;
+    startedInputs++;
   }
   return DONE;
 }
 
 /**
  * Returns the input that holds the next record, or 0 at the end.
- * REQUIRES: `settle` returned DONE.
+ * REQUIRES: `prepareInputs` returned DONE.
  */
 export function firstInput(): u32 {
   return orderCount == 0 ? 0 : load<u32>(order);
@@ -278,7 +278,7 @@ export function firstInput(): u32 {
 
 /**
  * Returns the next record, or 0 at the end.
- * REQUIRES: `settle` returned DONE.
+ * REQUIRES: `prepareInputs` returned DONE.
  */
 export function nextRecord(): u32 {
   return orderCount == 0 ? 0 : currentOf(load<u32>(order));
@@ -298,17 +298,17 @@ function reorder(input: u32, next: u32): void {
 }
 
 /** Removes the first input from `order` after it has exhausted its block. */
-function pull(input: u32): void {
+function removeFirstInput(input: u32): void {
   orderCount--;
   for (let at: u32 = 0; at < orderCount; at++)
     store<u32>(order + (at << 2), load<u32>(order + ((at + 1) << 2)));
-  pulled = input;
+  exhaustedInput = input;
 }
 
 /** Moves the first input to its next record. */
 export function advance(input: u32): void {
   const at = currentOf(input);
-  if (at == load<u32>(input, 36)) pull(input);
+  if (at == load<u32>(input, 36)) removeFirstInput(input);
   else reorder(input, reverse ? at - DESCRIPTOR_BYTES : at + DESCRIPTOR_BYTES);
 }
 
@@ -325,14 +325,14 @@ export function advanceKey(input: u32): void {
       return;
     }
   }
-  pull(input);
+  removeFirstInput(input);
 }
 
 /**
  * Compares the record's key with the last key seen. A negative result means out of order in a forward merge.
  * Returns 1 for the first key.
  */
-export function orderToLast(descriptor: u32): i32 {
+export function compareToLastKey(descriptor: u32): i32 {
   return hasLast ? compareBytes(keyOf(descriptor), keyLengthOf(descriptor), lastKey, lastKeyLength) : 1;
 }
 

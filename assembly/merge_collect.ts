@@ -24,6 +24,7 @@ import {
 import {
   advance,
   advanceKey,
+  compareToLastKey,
   currentOf,
   DISORDERED,
   DONE,
@@ -31,10 +32,9 @@ import {
   lastRecordOfBlock,
   MORE,
   OUT_FULL,
-  orderToLast,
+  prepareInputs,
   rankOf,
   rememberKey,
-  settle,
   TOO_LARGE,
 } from './merge';
 
@@ -112,7 +112,7 @@ function copyDescriptor(to: u32, from: u32): void {
   for (let at: u32 = 0; at < DESCRIPTOR_BYTES; at += 16) v128.store(to + at, v128.load(from + at));
 }
 
-function begin(): void {
+function beginPage(): void {
   if (!taken) return;
   taken = false;
   if (hasCandidate) {
@@ -129,7 +129,7 @@ function begin(): void {
 }
 
 /** Copies a record to the end of the page without counting it yet. Returns DONE, OUT_FULL or TOO_LARGE. */
-function place(descriptor: u32, keysOnly: bool): u32 {
+function stageRecord(descriptor: u32, keysOnly: bool): u32 {
   const keyLength = keyLengthOf(descriptor);
   const valueLength = keysOnly ? 0 : valueLengthOf(descriptor);
   const length = keyLength + valueLength;
@@ -148,8 +148,8 @@ function place(descriptor: u32, keysOnly: bool): u32 {
   return DONE;
 }
 
-/** Adds the record that `place` last copied to the page. */
-function take(): void {
+/** Adds the record that `stageRecord` last copied to the page. */
+function commitRecord(): void {
   const placed = list + count * DESCRIPTOR_BYTES;
   const length = keyLengthOf(placed) + valueLengthOf(placed);
   top += length;
@@ -159,14 +159,14 @@ function take(): void {
 
 /** Collects each key's newest version at or below `revision`. Skips deleted keys if `tombstones` is 0. */
 export function collectNewest(revision: f64, tombstones: u32, keysOnly: u32, limit: u32, maxBytes: f64): u32 {
-  begin();
+  beginPage();
   while (true) {
-    const status = settle();
+    const status = prepareInputs();
     if (status != DONE) return status;
     const input = firstInput();
     if (input == 0) return DONE;
     const descriptor = currentOf(input);
-    const side = orderToLast(descriptor);
+    const side = compareToLastKey(descriptor);
     if (side < 0) return DISORDERED | (rankOf(input) << 8);
     if (side > 0) {
       rememberKey(descriptor);
@@ -179,9 +179,9 @@ export function collectNewest(revision: f64, tombstones: u32, keysOnly: u32, lim
       }
       if (tombstones != 0 || (flagsOf(descriptor) & TOMBSTONE) == 0) {
         if (count >= limit || bytes >= maxBytes) return MORE;
-        const room = place(descriptor, keysOnly != 0);
+        const room = stageRecord(descriptor, keysOnly != 0);
         if (room != DONE) return room;
-        take();
+        commitRecord();
       }
       decided = true;
     }
@@ -200,19 +200,19 @@ export function collectNewestReverse(
   limit: u32,
   maxBytes: f64,
 ): u32 {
-  begin();
+  beginPage();
   while (true) {
-    const status = settle();
+    const status = prepareInputs();
     if (status != DONE) return status;
     const input = firstInput();
     const descriptor = input == 0 ? 0 : currentOf(input);
-    const side = descriptor == 0 ? -1 : orderToLast(descriptor);
+    const side = descriptor == 0 ? -1 : compareToLastKey(descriptor);
     if (side != 0) {
       if (hasCandidate) {
         if (side > 0) return DISORDERED | (rankOf(input) << 8);
         if (tombstones != 0 || (flagsOf(list + count * DESCRIPTOR_BYTES) & TOMBSTONE) == 0) {
           if (count >= limit || bytes >= maxBytes) return MORE;
-          take();
+          commitRecord();
         }
         hasCandidate = false;
       }
@@ -223,7 +223,7 @@ export function collectNewestReverse(
     if (best != 0) {
       const before = hasCandidate ? modRevisionOf(list + count * DESCRIPTOR_BYTES) : -1;
       if (modRevisionOf(best) > before) {
-        const room = place(best, keysOnly != 0);
+        const room = stageRecord(best, keysOnly != 0);
         if (room != DONE) return room;
         hasCandidate = true;
       }
@@ -250,8 +250,8 @@ function newestOfGroup(descriptor: u32, last: u32, revision: f64): u32 {
  * Checks the next record against the previous one and resets the per-key state on a new key. Returns 0 for a
  * new record, 1 for a duplicate, or DISORDERED.
  */
-function meet(descriptor: u32): u32 {
-  const side = orderToLast(descriptor);
+function checkOrder(descriptor: u32): u32 {
+  const side = compareToLastKey(descriptor);
   if (side < 0) return DISORDERED;
   if (side > 0) {
     rememberKey(descriptor);
@@ -265,21 +265,21 @@ function meet(descriptor: u32): u32 {
 
 /** Collects every version with smallest <= modRevision <= largest. */
 export function collectVersions(smallest: f64, largest: f64, limit: u32, maxBytes: f64): u32 {
-  begin();
+  beginPage();
   while (true) {
-    const status = settle();
+    const status = prepareInputs();
     if (status != DONE) return status;
     const input = firstInput();
     if (input == 0) return DONE;
     const descriptor = currentOf(input);
-    const met = meet(descriptor);
-    if (met == DISORDERED) return DISORDERED | (rankOf(input) << 8);
+    const order = checkOrder(descriptor);
+    if (order == DISORDERED) return DISORDERED | (rankOf(input) << 8);
     const revision = modRevisionOf(descriptor);
-    if (met == 0 && revision >= smallest && revision <= largest) {
+    if (order == 0 && revision >= smallest && revision <= largest) {
       if (count >= limit || bytes >= maxBytes) return MORE;
-      const room = place(descriptor, false);
+      const room = stageRecord(descriptor, false);
       if (room != DONE) return room;
-      take();
+      commitRecord();
     }
     lastRevision = revision;
     advance(input);
@@ -288,27 +288,27 @@ export function collectVersions(smallest: f64, largest: f64, limit: u32, maxByte
 
 /** Collects the versions that a bottom-level compaction at `compactRevision` would keep. */
 export function collectRetained(compactRevision: f64, limit: u32, maxBytes: f64): u32 {
-  begin();
+  beginPage();
   while (true) {
-    const status = settle();
+    const status = prepareInputs();
     if (status != DONE) return status;
     const input = firstInput();
     if (input == 0) return DONE;
     const descriptor = currentOf(input);
-    const fate = judge(descriptor, compactRevision);
-    if (fate == DISORDERED) return DISORDERED | (rankOf(input) << 8);
-    if (fate == KEPT || (fate == KEPT_LAST && (flagsOf(descriptor) & TOMBSTONE) == 0)) {
+    const retention = decideRetention(descriptor, compactRevision);
+    if (retention == DISORDERED) return DISORDERED | (rankOf(input) << 8);
+    if (retention == KEPT || (retention == KEPT_LAST && (flagsOf(descriptor) & TOMBSTONE) == 0)) {
       if (count >= limit || bytes >= maxBytes) return MORE;
-      const room = place(descriptor, false);
+      const room = stageRecord(descriptor, false);
       if (room != DONE) return room;
-      take();
+      commitRecord();
     }
-    dealtWith(descriptor, fate);
+    markProcessed(descriptor, retention);
     advance(input);
   }
 }
 
-/** Results of `judge`, which may also return DISORDERED. */
+/** Results of `decideRetention`, which may also return DISORDERED. */
 export const KEPT: u32 = 16;
 export const DROPPED: u32 = 17;
 /**
@@ -319,16 +319,16 @@ export const KEPT_LAST: u32 = 18;
 
 /**
  * Decides whether compaction keeps or drops the next record. The caller processes the record, then calls
- * `dealtWith`.
+ * `markProcessed`.
  */
-export function judge(descriptor: u32, compactRevision: f64): u32 {
-  const met = meet(descriptor);
-  if (met == DISORDERED) return DISORDERED;
-  if (met == 1 || superseded) return DROPPED;
+export function decideRetention(descriptor: u32, compactRevision: f64): u32 {
+  const order = checkOrder(descriptor);
+  if (order == DISORDERED) return DISORDERED;
+  if (order == 1 || superseded) return DROPPED;
   return modRevisionOf(descriptor) <= compactRevision ? KEPT_LAST : KEPT;
 }
 
-export function dealtWith(descriptor: u32, fate: u32): void {
+export function markProcessed(descriptor: u32, retention: u32): void {
   lastRevision = modRevisionOf(descriptor);
-  if (fate == KEPT_LAST) superseded = true;
+  if (retention == KEPT_LAST) superseded = true;
 }

@@ -20,11 +20,11 @@ import {
   firstInput,
   OUT_FULL,
   PAUSE,
+  prepareInputs,
   rankOf,
-  settle,
   TOO_LARGE,
 } from './merge';
-import { DROPPED, dealtWith, judge, KEPT_LAST, TOMBSTONE } from './merge_collect';
+import { DROPPED, decideRetention, KEPT_LAST, markProcessed, TOMBSTONE } from './merge_collect';
 
 const RANGE_BYTES: u32 = 16;
 /** Bytes charged to the budget per record, in addition to its key and value. */
@@ -49,7 +49,7 @@ export function mergedBytes(): u32 {
  * Returns true if a lower level may contain the key.
  * REQUIRES: calls come in ascending key order.
  */
-function somethingBelow(descriptor: u32): bool {
+function mayExistBelow(descriptor: u32): bool {
   const key = keyOf(descriptor);
   const length = keyLengthOf(descriptor);
   for (; ranges < rangesEnd; ranges += RANGE_BYTES)
@@ -64,22 +64,22 @@ function somethingBelow(descriptor: u32): bool {
 export function mergeInto(builder: u32, compactRevision: f64, bytesLimit: u32): u32 {
   merged = 0;
   while (merged < bytesLimit) {
-    const status = settle();
+    const status = prepareInputs();
     if (status != DONE) return status;
     const input = firstInput();
     if (input == 0) return DONE;
     const descriptor = currentOf(input);
-    const fate = judge(descriptor, compactRevision);
-    if (fate == DISORDERED) return DISORDERED | (rankOf(input) << 8);
+    const retention = decideRetention(descriptor, compactRevision);
+    if (retention == DISORDERED) return DISORDERED | (rankOf(input) << 8);
     const dropped =
-      fate == DROPPED ||
-      (fate == KEPT_LAST && (flagsOf(descriptor) & TOMBSTONE) != 0 && !somethingBelow(descriptor));
+      retention == DROPPED ||
+      (retention == KEPT_LAST && (flagsOf(descriptor) & TOMBSTONE) != 0 && !mayExistBelow(descriptor));
     if (!dropped) {
       const added = addEntry(builder, descriptor);
       if (added != ADDED)
         return added == BUILDER_CUT ? CUT : added == BUILDER_TOO_LARGE ? TOO_LARGE : OUT_FULL;
     }
-    dealtWith(descriptor, fate);
+    markProcessed(descriptor, retention);
     merged += keyLengthOf(descriptor) + valueLengthOf(descriptor) + RECORD_COST;
     advance(input);
   }

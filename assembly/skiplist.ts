@@ -45,7 +45,7 @@ export function nodeKeyLength(node: u32): u32 {
 export function nodeKey(node: u32): u32 {
   return node + NODE_KEY;
 }
-function linkPlace(node: u32, level: u32): u32 {
+function linkAddress(node: u32, level: u32): u32 {
   return node - 4 - (level << 2);
 }
 export function nextNode(node: u32): u32 {
@@ -84,7 +84,7 @@ export function findBefore(key: u32, length: u32): u32 {
   let node: u32 = HEAD;
   let known: u32 = 0;
   for (let level = load<u32>(HEIGHT); level > 0; ) {
-    const next = atomic.load<u32>(linkPlace(node, level - 1));
+    const next = atomic.load<u32>(linkAddress(node, level - 1));
     if (next != known && next != 0 && compareNode(next, key, length) < 0) {
       node = next;
       continue;
@@ -98,7 +98,7 @@ export function findBefore(key: u32, length: u32): u32 {
 /** Returns true if the key belongs directly after the splice on this level. */
 function fitsSplice(level: u32, key: u32, length: u32): bool {
   const before = spliceAt(level);
-  const next = load<u32>(linkPlace(before, level));
+  const next = load<u32>(linkAddress(before, level));
   if (next != 0 && compareNode(next, key, length) < 0) return false;
   return before == HEAD || compareNode(before, key, length) < 0;
 }
@@ -114,7 +114,7 @@ function seekSplice(key: u32, length: u32): void {
   let known: u32 = 0;
   while (level > 0) {
     // A non-atomic load is enough, because this thread is the only writer.
-    const next = load<u32>(linkPlace(node, level - 1));
+    const next = load<u32>(linkAddress(node, level - 1));
     if (next != known && next != 0 && compareNode(next, key, length) < 0) {
       node = next;
       continue;
@@ -149,7 +149,7 @@ export function insertNode(node: u32, length: u32, version: u32): u32 {
   if (fitsSplice(0, nodeKey(node), length)) linkAtSplice(node, height);
   else {
     store<u32>(node, height, 4);
-    store<u32>(linkPlace(node, 0), unlinked);
+    store<u32>(linkAddress(node, 0), unlinked);
     unlinked = node;
     if (++unlinkedCount > maxUnlinked) linkAll();
   }
@@ -166,7 +166,7 @@ export function deferLinks(count: u32): void {
 export function linkAll(): void {
   if (unlinkedCount == 0) return;
   for (let node = takeSorted(unlinkedCount); node != 0; ) {
-    const next = load<u32>(linkPlace(node, 0));
+    const next = load<u32>(linkAddress(node, 0));
     seekSplice(nodeKey(node), nodeKeyLength(node));
     linkAtSplice(node, load<u32>(node, 4));
     node = next;
@@ -180,8 +180,8 @@ export function linkAll(): void {
 function takeSorted(count: u32): u32 {
   if (count == 1) {
     const node = unlinked;
-    unlinked = load<u32>(linkPlace(node, 0));
-    store<u32>(linkPlace(node, 0), 0);
+    unlinked = load<u32>(linkAddress(node, 0));
+    store<u32>(linkAddress(node, 0), 0);
     return node;
   }
   let a = takeSorted(count >> 1);
@@ -192,12 +192,12 @@ function takeSorted(count: u32): u32 {
     const aFirst = compareNode(a, nodeKey(b), nodeKeyLength(b)) < 0;
     const smaller = select<u32>(a, b, aFirst);
     b = select<u32>(b, a, aFirst);
-    a = load<u32>(linkPlace(smaller, 0));
+    a = load<u32>(linkAddress(smaller, 0));
     if (last == 0) first = smaller;
-    else store<u32>(linkPlace(last, 0), smaller);
+    else store<u32>(linkAddress(last, 0), smaller);
     last = smaller;
   }
-  store<u32>(linkPlace(last, 0), b);
+  store<u32>(linkAddress(last, 0), b);
   return first;
 }
 
@@ -211,8 +211,8 @@ function linkAtSplice(node: u32, height: u32): void {
   assert(after == 0 || compareNode(after, key, length) > 0, 'the skiplist lost its order');
   store<u32>(node, before, 4);
   for (let level: u32 = 0; level < height; level++) {
-    const place = linkPlace(spliceAt(level), level);
-    store<u32>(linkPlace(node, level), load<u32>(place));
+    const place = linkAddress(spliceAt(level), level);
+    store<u32>(linkAddress(node, level), load<u32>(place));
     atomic.store<u32>(place, node);
     store<u32>(SPLICE + (level << 2), node);
   }

@@ -25,7 +25,7 @@
 // - Apart from `recency`, a lookup writes only to its thread's scratch area.
 // - Lookups trust the index, because `prepareIndex` has validated all of it.
 
-import { BEYOND, FOUND, MALFORMED, NOT_HERE, seekInBlock } from './block_reader';
+import { ABSENT, FOUND, MALFORMED, PAST_BLOCK_END, seekInBlock } from './block_reader';
 import { BLOOM_SEED, bloomMayContainHash } from './bloom';
 import { compareBytes } from './compare';
 import { MAX_ENTRY_HEADER, MAX_ENTRY_KEY, MAX_ENTRY_VALUE, sharedPrefix } from './entry';
@@ -36,7 +36,7 @@ import { hashBytes } from './hash';
  * is not cached; a block is corrupt.
  */
 const MISSING: u32 = 0;
-const HAVE: u32 = 1;
+const RECORD_FOUND: u32 = 1;
 const NEED_BLOCK: u32 = 2;
 const DAMAGED: u32 = 3;
 
@@ -152,14 +152,14 @@ function searchFrom(scratch: u32, table: u32, entry: u32, frame: u32): u32 {
       scratch,
       scratch + KEY_BUFFER,
     );
-    if (status == FOUND) return HAVE;
-    if (status == NOT_HERE) return MISSING;
+    if (status == FOUND) return RECORD_FOUND;
+    if (status == ABSENT) return MISSING;
     if (status == MALFORMED) {
       store<u32>(scratch, table, 76);
       store<u32>(scratch, entry, 80);
       return DAMAGED;
     }
-    assert(status == BEYOND, 'a search of a block gave an unknown answer');
+    assert(status == PAST_BLOCK_END, 'a search of a block gave an unknown answer');
     if (!isSeparator(table, entry, key, keyLength)) return MISSING;
     entry += ENTRY_BYTES;
     if (entry == end) return MISSING;
@@ -244,7 +244,7 @@ function walk(scratch: u32, version: u32, level: u32, position: u32): u32 {
 }
 
 /**
- * Finds the newest record at or below `revision` for the key in the scratch area. Returns HAVE (the
+ * Finds the newest record at or below `revision` for the key in the scratch area. Returns RECORD_FOUND (the
  * descriptor is filled in), MISSING, DAMAGED (corrupt block) or NEED_BLOCK.
  *
  * On NEED_BLOCK, the caller loads the block of the entry named in the scratch area and calls `resume`. It may

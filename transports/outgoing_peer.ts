@@ -64,7 +64,7 @@ const NEW_ADDRESS_PROBE_MS = 500;
 /** Maximum time that frames are held while a connection is replaced. Below the election timeout. */
 const HANDOVER_TIMEOUT_MS = 300;
 const RENEWAL_ATTEMPTS = 3;
-const HUNG_UP = 'it hung up on the TLS handshake, as a node does whose peerTls.mode is off';
+const HANDSHAKE_CLOSED_REASON = 'it hung up on the TLS handshake, as a node does whose peerTls.mode is off';
 
 interface Attempt {
   readonly connection: PeerConnection;
@@ -300,7 +300,7 @@ export class OutgoingPeer {
       answered: (roundTripMs) => this.traffic.roundTripSeconds.observe(roundTripMs / 1_000),
       closed: (reason) => {
         const hungUp = connection.encrypted && !isReady && reason === CLOSED_BY_PEER;
-        callbacks.closed(attempt, hungUp ? HUNG_UP : reason, refusal);
+        callbacks.closed(attempt, hungUp ? HANDSHAKE_CLOSED_REASON : reason, refusal);
       },
     });
     const attempt: Attempt = { connection, endpoint, isDistrusted: false };

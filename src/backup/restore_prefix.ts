@@ -58,7 +58,7 @@ export async function prefixDifference(options: PrefixRestoreOptions): Promise<P
     ended: [],
     same: [],
   };
-  for await (const { kind, key } of changes(options)) {
+  for await (const { kind, key } of findChanges(options)) {
     counts[kind]++;
     if (examples[kind].length < MAX_EXAMPLE_KEYS) examples[kind].push(key);
   }
@@ -74,7 +74,7 @@ export async function restorePrefix(
   onProgress: (done: number) => void = () => undefined,
 ): Promise<PrefixRestoreResult> {
   const writer = new ChangeWriter(options);
-  for await (const change of changes(options)) {
+  for await (const change of findChanges(options)) {
     if (!shouldRevert(change.kind, options.mode)) continue;
     await writer.add(change);
     onProgress(writer.result.restored + writer.result.deleted);
@@ -83,7 +83,7 @@ export async function restorePrefix(
   return writer.result;
 }
 
-function changes({
+function findChanges({
   store,
   clock,
   prefix,

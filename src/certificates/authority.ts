@@ -101,7 +101,7 @@ export function makeAuthority({
   const untilMs = expiryTimeMs(nowMs, days);
   const { privateKey, publicKey } = newKey();
   const keyIdentifier = keyIdentifierOf(publicKey);
-  return certificate({
+  return signCertificate({
     subject,
     publicKey,
     privateKey,
@@ -133,7 +133,7 @@ export function issueCertificate(
   const names = alternativeNames(hosts, uris);
   const untilMs = Math.min(expiryTimeMs(nowMs, days), issuer.untilMs);
   const { privateKey, publicKey } = newKey();
-  return certificate({
+  return signCertificate({
     subject,
     publicKey,
     privateKey,
@@ -211,7 +211,7 @@ interface CertificateDraft {
   readonly extensions: readonly Buffer[];
 }
 
-function certificate(draft: CertificateDraft): CertificateAndKey {
+function signCertificate(draft: CertificateDraft): CertificateAndKey {
   const { issuer, publicKey, privateKey } = draft;
   const extensions = sequence(
     ...draft.extensions,

@@ -114,14 +114,14 @@ export class EmbeddedChannel implements Channel {
     const response = hasNoSignalOrTimeout(options)
       ? this.#service.get(request, TRUSTED)
       : withSignalAndTimeout(options, false, this.#timers, () =>
-          this.#service.get(request, trusted(options)),
+          this.#service.get(request, trustedOptions(options)),
         );
     return response instanceof Promise ? response.then(ownedGet) : ownedGet(response);
   }
 
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse> {
     const response = withSignalAndTimeout(options, false, this.#timers, () =>
-      this.#service.scan(request, trusted(options)),
+      this.#service.scan(request, trustedOptions(options)),
     );
     return response instanceof Promise ? response.then(ownedScan) : ownedScan(response);
   }
@@ -153,7 +153,7 @@ export class EmbeddedChannel implements Channel {
   ): Promise<T> {
     this.#pendingCalls++;
     try {
-      return await withSignalAndTimeout(options, mutates, this.#timers, () => call(trusted(options)));
+      return await withSignalAndTimeout(options, mutates, this.#timers, () => call(trustedOptions(options)));
     } finally {
       this.#pendingCalls--;
     }
@@ -173,7 +173,7 @@ export class EmbeddedChannel implements Channel {
 const TRUSTED: CallOptions = Object.freeze({ identity: INTERNAL_IDENTITY });
 
 /** In-process callers have full permissions. */
-function trusted(options: ChannelOptions): CallOptions {
+function trustedOptions(options: ChannelOptions): CallOptions {
   return options.timeoutMs === undefined
     ? TRUSTED
     : { timeoutMs: options.timeoutMs, identity: INTERNAL_IDENTITY };

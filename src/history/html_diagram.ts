@@ -13,7 +13,7 @@ import { linesText, type Scene, type SceneOperation } from './scene.ts';
 const LANE_HEIGHT = 64;
 const BAR_HEIGHT = 26;
 const TOP = 30;
-const LEFT = 120;
+const LEFT_MARGIN = 120;
 const MIN_UNIT = 26;
 const MAX_UNIT = 150;
 const CHAR_WIDTH = 7.2;
@@ -84,7 +84,7 @@ function layoutOf(scene: Scene): Layout {
       Math.max(1, span);
     unit = Math.min(MAX_UNIT, Math.max(unit, needed));
   }
-  return { unit, width: LEFT + (scene.positions + 1) * unit, lanes };
+  return { unit, width: LEFT_MARGIN + (scene.positions + 1) * unit, lanes };
 }
 
 function renderSvg(scene: Scene): string {
@@ -97,7 +97,7 @@ function renderSvg(scene: Scene): string {
   ];
   for (const [name, lane] of lanes) {
     const y = TOP + lane * LANE_HEIGHT + BAR_HEIGHT / 2;
-    parts.push(`<line class="lane" x1="${LEFT}" x2="${width}" y1="${y}" y2="${y}"/>`);
+    parts.push(`<line class="lane" x1="${LEFT_MARGIN}" x2="${width}" y1="${y}" y2="${y}"/>`);
     parts.push(
       `<text class="name" x="0" y="${y + 4}">${escapeHtml(truncateLabel(`process ${name}`))}</text>`,
     );
@@ -105,7 +105,7 @@ function renderSvg(scene: Scene): string {
   for (const item of scene.operations) {
     parts.push(bar(item, layout, scene.positions));
     if (!item.stuck || item.to === undefined || scene.arrows.length > 0) continue;
-    const x = LEFT + item.to * unit;
+    const x = LEFT_MARGIN + item.to * unit;
     parts.push(`<line class="limit" x1="${x}" x2="${x}" y1="0" y2="${height}"/>`);
   }
   parts.push(...arrows(scene, layout), '</svg>');
@@ -119,7 +119,7 @@ function laneY(operation: Operation, { lanes }: Layout): number {
 function bar(item: SceneOperation, layout: Layout, positions: number): string {
   const { unit } = layout;
   const { operation, from, to, label, place } = item;
-  const x = LEFT + from * unit;
+  const x = LEFT_MARGIN + from * unit;
   const y = laneY(operation, layout);
   const width = Math.max(6, ((to ?? positions) - from) * unit);
   const number =
@@ -134,11 +134,11 @@ function arrows(scene: Scene, layout: Layout): string[] {
   const middles = new Map(
     scene.operations.map(({ operation, from, to }) => [
       operation,
-      LEFT + ((from + (to ?? scene.positions)) / 2) * layout.unit,
+      LEFT_MARGIN + ((from + (to ?? scene.positions)) / 2) * layout.unit,
     ]),
   );
   return scene.arrows.map(({ from, to, label }) => {
-    const [x1, x2] = [middles.get(from) ?? LEFT, middles.get(to) ?? LEFT];
+    const [x1, x2] = [middles.get(from) ?? LEFT_MARGIN, middles.get(to) ?? LEFT_MARGIN];
     const [y1, y2] = [laneY(from, layout), laneY(to, layout)];
     const down = y2 > y1 || (y1 === y2 && x2 > x1);
     const startY = down ? y1 + BAR_HEIGHT : y1;

@@ -141,15 +141,15 @@ function orderByRevision(txns: readonly Txn[]): Txn[] | undefined {
       Number(y.writes) - Number(x.writes) ||
       x.operation.invokedAt - y.operation.invokedAt,
   );
-  const placed = ended.map((txn, i) => retimed(txn, i * 4, i * 4 + 1));
+  const placed = ended.map((txn, i) => withInterval(txn, i * 4, i * 4 + 1));
   for (const txn of txns) {
     if (txn.operation.outcome === 'ok') continue;
     const last = ended.findLastIndex(({ operation }) => operation.returnedAt < txn.operation.invokedAt);
-    placed.push(retimed(txn, last * 4 + 2, Number.POSITIVE_INFINITY));
+    placed.push(withInterval(txn, last * 4 + 2, Number.POSITIVE_INFINITY));
   }
   return placed;
 }
 
-function retimed(txn: Txn, invokedAt: number, returnedAt: number): Txn {
+function withInterval(txn: Txn, invokedAt: number, returnedAt: number): Txn {
   return { ...txn, operation: { ...txn.operation, invokedAt, returnedAt } };
 }

@@ -193,15 +193,15 @@ function checkQuota(quota: Quota, bytes: number, keys: number): Refusal | undefi
   if (quota.countingFrom !== 0) return undefined;
   const { maxBytes, maxKeys, prefix } = quota;
   if (maxBytes > 0 && bytes > 0 && quota.bytes + bytes > maxBytes) {
-    return exceeded(prefix, `${maxBytes} bytes`, `${quota.bytes} are used, ${bytes} would be added`);
+    return quotaExceeded(prefix, `${maxBytes} bytes`, `${quota.bytes} are used, ${bytes} would be added`);
   }
   if (maxKeys > 0 && keys > 0 && quota.keys + keys > maxKeys) {
-    return exceeded(prefix, `${maxKeys} keys`, `there are ${quota.keys}, ${keys} would be added`);
+    return quotaExceeded(prefix, `${maxKeys} keys`, `there are ${quota.keys}, ${keys} would be added`);
   }
   return undefined;
 }
 
-function exceeded(prefix: Uint8Array, allowed: string, usageText: string): Refusal {
+function quotaExceeded(prefix: Uint8Array, allowed: string, usageText: string): Refusal {
   const message = `the quota of ${formatPrefix(prefix)} allows ${allowed}: ${usageText}`;
   return { code: 'QUOTA_EXCEEDED', message };
 }

@@ -47,7 +47,7 @@ export function findWriteConflict(operations: readonly Operation[]): WriteConfli
       simple = false;
   }
   if (writes === 0 || (writes === 1 && simple)) return 'disjoint';
-  if (simple && distinct(singleKeys(operations))) return 'disjoint';
+  if (simple && areDistinct(singleKeys(operations))) return 'disjoint';
   const found: { conflict: WriteConflict } = { conflict: 'disjoint' };
   intervalsOf(operations, found);
   return found.conflict;
@@ -61,9 +61,9 @@ function singleKeys(operations: readonly Operation[]): readonly Uint8Array[] {
   return keys;
 }
 
-function distinct(keys: readonly Uint8Array[]): boolean {
+function areDistinct(keys: readonly Uint8Array[]): boolean {
   if (keys.length <= MAX_PAIRWISE_KEYS) return !someEqualPair(keys);
-  return ascending(keys) || distinctHashes(keys);
+  return areAscending(keys) || distinctHashes(keys);
 }
 
 function someEqualPair(keys: readonly Uint8Array[]): boolean {
@@ -73,7 +73,7 @@ function someEqualPair(keys: readonly Uint8Array[]): boolean {
   return false;
 }
 
-function ascending(keys: readonly Uint8Array[]): boolean {
+function areAscending(keys: readonly Uint8Array[]): boolean {
   for (let at = 1; at < keys.length; at++) {
     if (compareKeys(keys[at - 1] as Uint8Array, keys[at] as Uint8Array) >= 0) return false;
   }

@@ -32,11 +32,11 @@ export function splitServers(urls: readonly string[]): {
 
 function parseCredentials(text: string): ServerCredentials {
   const colon = text.indexOf(':');
-  if (colon < 0) return { token: decoded(text) };
-  return { user: decoded(text.slice(0, colon)), password: decoded(text.slice(colon + 1)) };
+  if (colon < 0) return { token: percentDecode(text) };
+  return { user: percentDecode(text.slice(0, colon)), password: percentDecode(text.slice(colon + 1)) };
 }
 
-function decoded(text: string): string {
+function percentDecode(text: string): string {
   try {
     return decodeURIComponent(text);
   } catch {

@@ -47,7 +47,7 @@ import { STOPPING } from './stop_reason.ts';
 import type { FeatureGate } from './upgrade/feature_gate.ts';
 
 const SWEEP_MS = 100;
-const DUTIES_MS = 200;
+const DUTY_INTERVAL_MS = 200;
 const HOUSEKEEPING_MS = 1_000;
 const HAND_OVER_MS = 1_500;
 const REMOVED_LINGER_MS = 250;
@@ -279,7 +279,7 @@ export class KvorumNode {
         this.#replication.readyLoop.tick();
       }),
       timers.every(SWEEP_MS, () => this.#sweep()),
-      timers.every(DUTIES_MS, () => {
+      timers.every(DUTY_INTERVAL_MS, () => {
         if (this.#replication.raft.role !== 'leader' || this.#replication.readyLoop.failed) return;
         this.#time.broadcast();
         this.#duties.run(this.#replication.raft.term);

@@ -140,7 +140,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
  */
 export function decodeConfiguration(bytes: Uint8Array): Configuration {
   if (bytes.length > MAX_CONFIGURATION_BYTES) {
-    throw corrupt(`${bytes.length} bytes, allowed: at most ${MAX_CONFIGURATION_BYTES}`);
+    throw corruptConfigurationError(`${bytes.length} bytes, allowed: at most ${MAX_CONFIGURATION_BYTES}`);
   }
   let text: string;
   let value: unknown;
@@ -148,16 +148,16 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
     text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes);
     value = JSON.parse(text);
   } catch (cause) {
-    throw corrupt('not JSON in UTF-8', cause);
+    throw corruptConfigurationError('not JSON in UTF-8', cause);
   }
   const configuration = readConfiguration(value);
   const problem = configurationProblem(configuration);
-  if (problem !== undefined) throw corrupt(problem);
-  if (canonicalText(configuration) !== text) throw corrupt('not in canonical form');
+  if (problem !== undefined) throw corruptConfigurationError(problem);
+  if (canonicalText(configuration) !== text) throw corruptConfigurationError('not in canonical form');
   return configuration;
 }
 
-function corrupt(problem: string, cause?: unknown): KvError {
+function corruptConfigurationError(problem: string, cause?: unknown): KvError {
   return new KvError('CORRUPT', `invalid configuration: ${problem}`, { cause });
 }
 
@@ -178,7 +178,7 @@ function canonicalText(configuration: Configuration): string {
 function readConfiguration(value: unknown): Configuration {
   const fields = fieldsOf(value, 'configuration');
   const members = fields.get('members');
-  if (!Array.isArray(members)) throw corrupt('members is not a list');
+  if (!Array.isArray(members)) throw corruptConfigurationError('members is not a list');
   return {
     voters: readIds(fields, 'voters'),
     votersOutgoing: readIds(fields, 'votersOutgoing'),
@@ -196,27 +196,29 @@ function readConfiguration(value: unknown): Configuration {
 }
 
 function fieldsOf(value: unknown, name: string): Map<string, unknown> {
-  if (typeof value !== 'object' || value === null) throw corrupt(`${name} is not an object`);
+  if (typeof value !== 'object' || value === null)
+    throw corruptConfigurationError(`${name} is not an object`);
   return new Map<string, unknown>(Object.entries(value));
 }
 
 function readNumber(fields: Map<string, unknown>, name: string): number {
   const value = fields.get(name);
-  if (typeof value !== 'number' || !Number.isSafeInteger(value)) throw corrupt(`${name} is not an integer`);
+  if (typeof value !== 'number' || !Number.isSafeInteger(value))
+    throw corruptConfigurationError(`${name} is not an integer`);
   return value;
 }
 
 function readString(fields: Map<string, unknown>, name: string): string {
   const value = fields.get(name);
-  if (typeof value !== 'string') throw corrupt(`${name} is not a text`);
+  if (typeof value !== 'string') throw corruptConfigurationError(`${name} is not a text`);
   return value;
 }
 
 function readIds(fields: Map<string, unknown>, name: string): NodeId[] {
   const value = fields.get(name);
-  if (!Array.isArray(value)) throw corrupt(`${name} is not a list`);
+  if (!Array.isArray(value)) throw corruptConfigurationError(`${name} is not a list`);
   return value.map((id: unknown): NodeId => {
-    if (typeof id !== 'number') throw corrupt(`${name} holds something that is not an id`);
+    if (typeof id !== 'number') throw corruptConfigurationError(`${name} holds something that is not an id`);
     return id;
   });
 }

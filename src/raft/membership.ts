@@ -38,20 +38,20 @@ export function proposeConfiguration(state: RaftState, change: ConfigurationChan
   if (isJoint(state.configuration) || state.history.currentIndex > state.view.commitIndex) {
     return { ok: false, reason: 'changeInProgress', message: 'the last change is not finished yet' };
   }
-  const next = changed(state, change);
+  const next = nextConfiguration(state, change);
   if ('ok' in next) return next;
   const problem = configurationProblem(next);
-  if (problem !== undefined) return invalid(problem);
+  if (problem !== undefined) return invalidChange(problem);
   const index = appendConfiguration(state, next);
   return { ok: true, term: state.term, index };
 }
 
-function invalid(message: string): Rejection {
+function invalidChange(message: string): Rejection {
   return { ok: false, reason: 'invalidChange', message };
 }
 
 /** Returns the configuration to append for a change. For a voter change, this is the joint configuration. */
-function changed(state: RaftState, change: ConfigurationChange): Configuration | Rejection {
+function nextConfiguration(state: RaftState, change: ConfigurationChange): Configuration | Rejection {
   switch (change.type) {
     case 'addLearner':
       return withLearner(state.configuration, change.member);
@@ -72,7 +72,7 @@ function withLearner(
 ): Configuration | Rejection {
   const duplicate = old.members.find((member) => member.peerAddress === peerAddress);
   if (duplicate !== undefined)
-    return invalid(`exists: ${peerAddress} is the address of member ${duplicate.id}`);
+    return invalidChange(`exists: ${peerAddress} is the address of member ${duplicate.id}`);
   const id = old.lastId + 1;
   return {
     ...old,
@@ -84,7 +84,7 @@ function withLearner(
 
 function withPromotedLearner(state: RaftState, id: NodeId): Configuration | Rejection {
   const old = state.configuration;
-  if (!old.learners.includes(id)) return invalid(`${id} is not a learner`);
+  if (!old.learners.includes(id)) return invalidChange(`${id} is not a learner`);
   const progress = state.progress.get(id);
   if (progress === undefined || !isCaughtUp(state, progress)) return { ok: false, reason: 'learnerNotReady' };
   return {
@@ -100,7 +100,7 @@ function withReplacedVoter(
   state: RaftState,
   { id, by }: { id: NodeId; by: NodeId },
 ): Configuration | Rejection {
-  if (!state.configuration.voters.includes(id)) return invalid(`${id} is not a voter`);
+  if (!state.configuration.voters.includes(id)) return invalidChange(`${id} is not a voter`);
   const next = withPromotedLearner(state, by);
   return 'ok' in next ? next : { ...next, voters: next.voters.filter((voter) => voter !== id) };
 }
@@ -120,19 +120,19 @@ function withoutMember(old: Configuration, id: NodeId): Configuration | Rejectio
   if (old.learners.includes(id)) {
     return pruneMembers({ ...old, learners: old.learners.filter((learner) => learner !== id) });
   }
-  if (!old.voters.includes(id)) return invalid(`${id} is not a member`);
-  if (old.voters.length === 1) return invalid('the last voter cannot be removed');
+  if (!old.voters.includes(id)) return invalidChange(`${id} is not a member`);
+  if (old.voters.length === 1) return invalidChange('the last voter cannot be removed');
   return { ...old, voters: old.voters.filter((voter) => voter !== id), votersOutgoing: old.voters };
 }
 
 function withAddresses(old: Configuration, changed: Member): Configuration | Rejection {
   if (!old.members.some((member) => member.id === changed.id))
-    return invalid(`${changed.id} is not a member`);
+    return invalidChange(`${changed.id} is not a member`);
   const duplicate = old.members.find(
     (member) => member.id !== changed.id && member.peerAddress === changed.peerAddress,
   );
   if (duplicate !== undefined)
-    return invalid(`exists: ${changed.peerAddress} is the address of member ${duplicate.id}`);
+    return invalidChange(`exists: ${changed.peerAddress} is the address of member ${duplicate.id}`);
   return { ...old, members: old.members.map((member) => (member.id === changed.id ? changed : member)) };
 }
 

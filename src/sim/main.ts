@@ -162,7 +162,7 @@ export function describeFailure(result: RunResult, simArgs: SimArgs): string {
   const { stack } = failure.details;
   return [
     `seed ${result.seed} FAILED: ${failure.invariant}: ${failure.message}`,
-    `  commit ${commit()}, ${result.nodes} nodes, ${stats.ops} operations, at ${Math.round(failure.atMs)} ms, trace ${result.hash}`,
+    `  commit ${gitCommit()}, ${result.nodes} nodes, ${stats.ops} operations, at ${Math.round(failure.atMs)} ms, trace ${result.hash}`,
     ...(typeof stack === 'string' ? stack.split('\n').map((line) => `  ${line}`) : []),
     `  again: ${replay(result, simArgs)}`,
     '  fault plan:',
@@ -176,7 +176,7 @@ function replay({ seed, nodes }: RunResult, simArgs: SimArgs): string {
   return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}`;
 }
 
-function commit(): string {
+function gitCommit(): string {
   const folder = fileURLToPath(new URL('.', import.meta.url));
   const { status, stdout } = spawnSync('git', ['rev-parse', 'HEAD'], { cwd: folder, encoding: 'utf8' });
   return status === 0 ? stdout.trim() : 'unknown';

@@ -55,10 +55,10 @@ export function scanPages(
     throw new KvError('INVALID_ARGUMENT', `limit is ${limit}, allowed: whole numbers from 0`);
   }
   const range = rangeOf(options, limits.maxKeyBytes);
-  return entries(client, limits.requestTimeoutMs, range, options, limit, revision);
+  return iterateEntries(client, limits.requestTimeoutMs, range, options, limit, revision);
 }
 
-function* entries(
+function* iterateEntries(
   client: MailboxClient,
   timeoutMs: number,
   range: { readonly start: Uint8Array; readonly end: Uint8Array } | undefined,

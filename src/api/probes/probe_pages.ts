@@ -35,7 +35,7 @@ const PROBES: Readonly<Record<string, Checks>> = {
   readyz: {
     startup: ({ step }) => (step === undefined ? undefined : START_STEPS[step]),
     shutdown: ({ isStopping }) => (isStopping ? 'the node was told to stop' : undefined),
-    data_corruption: requireService(corruption),
+    data_corruption: requireService(corruptionProblem),
     serializable_read: serializableRead,
     linearizable_read: requireService((service) => readFailure(service, 'linearizable')),
   },
@@ -56,11 +56,11 @@ export function probePage(
   const [, name = '', one = '', ...more] = path.split('/');
   if (!Object.hasOwn(PROBES, name) || more.length > 0) return undefined;
   const checks = PROBES[name]!;
-  if (one === '') return report(lifecycle, name, checks, query);
+  if (one === '') return reportChecks(lifecycle, name, checks, query);
   const single = Object.entries({ ...checks, ...STANDALONE_CHECKS[name] }).filter(([check]) => check === one);
   return single.length === 0
     ? undefined
-    : report(lifecycle, `${name}/${one}`, Object.fromEntries(single), query);
+    : reportChecks(lifecycle, `${name}/${one}`, Object.fromEntries(single), query);
 }
 
 function startFailure({ step }: NodeLifecycle, checkedStep: StartStep): string | undefined {
@@ -69,7 +69,7 @@ function startFailure({ step }: NodeLifecycle, checkedStep: StartStep): string |
 }
 
 /** Checks this node for corruption. An alarm for another node does not make this one unready. */
-function corruption(service: Service): string | undefined {
+function corruptionProblem(service: Service): string | undefined {
   const { id, health, alarms } = service.status();
   if (health === 'CORRUPT') return 'damaged files are being repaired from another node';
   const hasOwnAlarm = alarms.some(
@@ -78,7 +78,7 @@ function corruption(service: Service): string | undefined {
   return hasOwnAlarm ? 'alarm activated: CORRUPT' : undefined;
 }
 
-async function report(
+async function reportChecks(
   lifecycle: NodeLifecycle,
   name: string,
   checks: Checks,

@@ -19,12 +19,12 @@ export function readFailure(service: Service, level: Level): Promise<string | un
   inFlightReads.set(service, reads);
   const shared = reads.get(level);
   if (shared !== undefined) return shared;
-  const reading = read(service, level).finally(() => reads.delete(level));
+  const reading = probeRead(service, level).finally(() => reads.delete(level));
   reads.set(level, reading);
   return reading;
 }
 
-async function read(service: Service, level: Level): Promise<string | undefined> {
+async function probeRead(service: Service, level: Level): Promise<string | undefined> {
   if (level === 'linearizable' && service.summary().leader === 0) return 'no leader';
   const call = { identity: INTERNAL_IDENTITY, timeoutMs: TIMEOUT_MS };
   try {

@@ -58,7 +58,9 @@ function operationOf(route: Route): Json {
       ...keyed,
     ],
     ...(authenticates && { security: [{ basic: [] }, { bearer: [] }] }),
-    ...(body && { requestBody: { required: true, content: { [JSON_TYPE]: { schema: reference(body) } } } }),
+    ...(body && {
+      requestBody: { required: true, content: { [JSON_TYPE]: { schema: schemaReference(body) } } },
+    }),
     ...(bytes && { requestBody: { description: bytes, content: { [BYTES_TYPE]: {} } } }),
     responses: { ...Object.fromEntries(responses), default: PROBLEM },
   };
@@ -66,7 +68,7 @@ function operationOf(route: Route): Json {
 
 const PROBLEM = {
   description: 'What went wrong',
-  content: { [PROBLEM_TYPE]: { schema: reference(Problem) } },
+  content: { [PROBLEM_TYPE]: { schema: schemaReference(Problem) } },
 };
 const KEY_PARAMETER = {
   name: IDEMPOTENCY_HEADER,
@@ -94,13 +96,13 @@ function parametersIn(location: ParameterLocation, shape: Shape): Json[] {
 
 function responseOf({ description, content }: ResponseSpec): Json {
   const types = Object.entries(content).map(
-    ([type, schema]) => [type, schema === undefined ? {} : { schema: reference(schema) }] as const,
+    ([type, schema]) => [type, schema === undefined ? {} : { schema: schemaReference(schema) }] as const,
   );
   return { description, ...(types.length > 0 && { content: Object.fromEntries(types) }) };
 }
 
 /** @throws TypeError if the schema is not a registered component */
-function reference(schema: z.ZodType): Json {
+function schemaReference(schema: z.ZodType): Json {
   const id = COMPONENTS.get(schema)?.id;
   if (id === undefined) throw new TypeError('a body or an answer has a schema that is no component');
   return { $ref: SCHEMAS + id };

@@ -46,15 +46,15 @@ Examples:
     .action(async (file: string, flags: Flags) => {
       const json = program.opts<GlobalOptions>().json === true;
       try {
-        process.exitCode = EXIT_STATUS[await check(file, flags, json)];
+        process.exitCode = EXIT_STATUS[await checkHistoryFile(file, flags, json)];
       } catch (error) {
         process.exitCode = EXIT_UNDECIDED;
-        report(error, file, json);
+        reportFileError(error, file, json);
       }
     });
 }
 
-async function check(file: string, flags: Flags, json: boolean): Promise<CheckResult['verdict']> {
+async function checkHistoryFile(file: string, flags: Flags, json: boolean): Promise<CheckResult['verdict']> {
   const seconds = Number(flags.timeLimit);
   if (!(seconds > 0) || !Number.isFinite(seconds))
     throw new KvError('INVALID_ARGUMENT', `--time-limit is ${flags.timeLimit}, allowed: seconds above 0`);
@@ -117,7 +117,7 @@ function forJson(result: CheckResult): object {
   return JSON.parse(JSON.stringify(result));
 }
 
-function report(error: unknown, file: string, json: boolean): void {
+function reportFileError(error: unknown, file: string, json: boolean): void {
   const name = file === '-' ? 'standard input' : file;
   const isKnown = error instanceof KvError || (isError(error) && 'syscall' in error);
   const message = isError(error) ? (isKnown ? error.message : (error.stack ?? error.message)) : `${error}`;

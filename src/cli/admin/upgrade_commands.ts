@@ -16,7 +16,9 @@ export function addUpgradeCommands(program: Command): void {
   upgrade
     .command('status')
     .description('the release of each member, and what the cluster waits for before it uses what is new')
-    .action(() => withAdmin(globals(), async (admin) => show(await fetchUpgradeStatus(admin), globals())));
+    .action(() =>
+      withAdmin(globals(), async (admin) => printUpgradeStatus(await fetchUpgradeStatus(admin), globals())),
+    );
 
   upgrade
     .command('finish')
@@ -24,7 +26,7 @@ export function addUpgradeCommands(program: Command): void {
     .action(() =>
       withAdmin(globals(), async (admin) => {
         try {
-          show(await admin.finishUpgrade(), globals());
+          printUpgradeStatus(await admin.finishUpgrade(), globals());
         } catch (error) {
           if (!isUnknownCall(error)) throw error;
           throw new KvError(
@@ -64,7 +66,7 @@ async function fetchUpgradeStatus(admin: AdminClient): Promise<UpgradeStatus> {
   };
 }
 
-function show(status: UpgradeStatus, { json }: GlobalOptions): void {
+function printUpgradeStatus(status: UpgradeStatus, { json }: GlobalOptions): void {
   if (json) return printJson(status);
   const rows = status.members.map(({ id, peerAddress, release, level, problem }) => [
     ...[String(id), peerAddress, release === '' ? '-' : release, release === '' ? '-' : String(level)],

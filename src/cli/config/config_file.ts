@@ -34,12 +34,12 @@ export function readConfigFile(path: string): SettingsSource {
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause });
   }
-  const { value, lineOf } = parse(path, text);
+  const { value, lineOf } = parseConfigText(path, text);
   if (!isObject(value)) throw configError(path, undefined, 'holds no object with settings');
   return { settings: value, locationOf: (setting) => formatLocation(path, lineOf(setting)) };
 }
 
-function parse(path: string, text: string): ParsedConfig {
+function parseConfigText(path: string, text: string): ParsedConfig {
   try {
     return /\.ya?ml$/i.test(path) ? parseYaml(path, text) : parseJson(path, text);
   } catch (error) {

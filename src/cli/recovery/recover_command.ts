@@ -38,7 +38,7 @@ export function addRecover(program: Command): void {
     )
     .action(async (directories: string[], flags: RecoverFlags) => {
       const isJson = program.opts<GlobalOptions>().json === true;
-      if (flags.compare === true) return compare(directories, isJson);
+      if (flags.compare === true) return printSurvivorComparison(directories, isJson);
       const [directory] = directories;
       if (directory === undefined || directories.length > 1)
         throw new KvError(
@@ -49,7 +49,7 @@ export function addRecover(program: Command): void {
     });
 }
 
-async function compare(directories: readonly string[], isJson: boolean): Promise<void> {
+async function printSurvivorComparison(directories: readonly string[], isJson: boolean): Promise<void> {
   const [{ compareSurvivors, lockAndInspectSurvivor }, { NodeDisk }] = await Promise.all([
     import('../../node/offline/survivor.ts'),
     import('../../storage/disk/node_disk.ts'),

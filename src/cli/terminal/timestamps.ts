@@ -8,7 +8,7 @@ import { parseDurationMs } from '../../foundation/durations.ts';
 
 const DATE =
   /^(?:(\d{4})-(\d{1,2})-(\d{1,2})(?:[t\s]+|$))?(?:(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,](\d{1,3})\d*)?)?)?\s*(z|utc|gmt|[+-]\d{2}(?::?\d{2})?)?$/i;
-const AGO = /^(\d+(?:\.\d+)?)\s*([a-z]*?)\s*(ago)?$/i;
+const RELATIVE_TIME_PATTERN = /^(\d+(?:\.\d+)?)\s*([a-z]*?)\s*(ago)?$/i;
 const LONG_UNITS: Readonly<Record<string, string>> = {
   sec: 's',
   secs: 's',
@@ -50,7 +50,7 @@ function invalidTimeError(name: string, text: string): KvError {
 }
 
 function parseRelativeTime(name: string, input: string, nowMs: number): number | undefined {
-  const [, digits = '', unit = '', ago] = AGO.exec(input) ?? [];
+  const [, digits = '', unit = '', ago] = RELATIVE_TIME_PATTERN.exec(input) ?? [];
   if (digits === '') return undefined;
   if (unit === '') {
     const moment = Number(digits);

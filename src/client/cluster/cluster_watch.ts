@@ -42,13 +42,13 @@ export async function* watchCluster(
 ): AsyncGenerator<WatchBatch, void, undefined> {
   cluster.begin();
   try {
-    yield* batches(cluster, request, options);
+    yield* receiveBatches(cluster, request, options);
   } finally {
     cluster.end();
   }
 }
 
-async function* batches(
+async function* receiveBatches(
   cluster: ClusterClient,
   request: WatchRequest,
   options: ChannelOptions,

@@ -107,7 +107,7 @@ function firstDuplicateIndex(operations: readonly (PutOp | DeleteOp)[]): number 
     }
     return -1;
   }
-  if (ascending(operations)) return -1;
+  if (hasAscendingKeys(operations)) return -1;
   const seen = new Set<string>();
   for (let i = 0; i < operations.length; i++) {
     const { key } = operations[i]!;
@@ -118,7 +118,7 @@ function firstDuplicateIndex(operations: readonly (PutOp | DeleteOp)[]): number 
 }
 
 /** Strictly ascending keys, as in sorted bulk loads, cannot contain duplicates and need no set. */
-function ascending(operations: readonly (PutOp | DeleteOp)[]): boolean {
+function hasAscendingKeys(operations: readonly (PutOp | DeleteOp)[]): boolean {
   for (let i = 1; i < operations.length; i++)
     if (compareKeys(operations[i - 1]!.key, operations[i]!.key) >= 0) return false;
   return true;

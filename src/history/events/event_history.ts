@@ -266,8 +266,8 @@ export class EventHistory {
       this.collector.add(`two accounts of key ${known.key} at revision ${known.revision} differ`, {
         revision: known.revision,
         key: known.key,
-        [known.source]: describe(known),
-        [observed.source]: describe(observed),
+        [known.source]: describeVersion(known),
+        [observed.source]: describeVersion(observed),
       });
     }
     known.value ??= observed.value;
@@ -315,7 +315,7 @@ export function firstAbove(versions: readonly KeyVersion[], revision: number): n
   return low;
 }
 
-function describe(version: {
+function describeVersion(version: {
   type: string;
   value: string | undefined;
   version?: number;

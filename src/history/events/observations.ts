@@ -248,7 +248,7 @@ export function takenSteps(operation: OperationRecord): readonly Step[] {
  * Returns whether an operation modified any key and therefore created a revision.
  * REQUIRES: the outcome is `ok`.
  */
-export function wrote(operation: OperationRecord): boolean {
+export function hasWrites(operation: OperationRecord): boolean {
   for (const result of operation.results) {
     if (result.type === 'put') return true;
     if (result.type === 'delete' && result.deleted > 0) return true;

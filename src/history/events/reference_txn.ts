@@ -171,7 +171,7 @@ class TxnExecution {
     }
     return entries.every((entry) => {
       if (target === 'value')
-        return relationHolds(relation, compareStrings(sortable(entry.value), sortable(String(operand))));
+        return relationHolds(relation, compareStrings(toSortKey(entry.value), toSortKey(String(operand))));
       return relationHolds(relation, Number(BigInt(entry[target]) - BigInt(operand)));
     });
   }
@@ -229,7 +229,7 @@ export function applyRangeOptions(
       sortTarget === 'key'
         ? compareStrings(a.key, b.key)
         : sortTarget === 'value'
-          ? compareStrings(sortable(a.value), sortable(b.value))
+          ? compareStrings(toSortKey(a.value), toSortKey(b.value))
           : a[sortTarget] - b[sortTarget];
     return by === 0 ? compareStrings(a.key, b.key) : sign * by;
   });
@@ -273,7 +273,7 @@ function spansConflict(a: Span, b: Span): boolean {
 }
 
 /** Appends the colon that follows a token in the real value, so that both sort alike. */
-function sortable(token: string): string {
+function toSortKey(token: string): string {
   return `${token}:`;
 }
 

@@ -2,7 +2,7 @@
  * Bounds when the store reached each revision: after its writes were invoked, and before any operation or
  * watcher observed it.
  */
-import { type OperationRecord, type WatcherRecord, wrote } from './observations.ts';
+import { hasWrites, type OperationRecord, type WatcherRecord } from './observations.ts';
 
 /** Building sorts once; look-ups take logarithmic time. */
 export class RevisionTimeBounds {
@@ -32,7 +32,7 @@ export class RevisionTimeBounds {
     }
     this.#revisions.reverse();
     this.#observedMs.reverse();
-    const writes = operations.filter((operation) => operation.outcome === 'ok' && wrote(operation));
+    const writes = operations.filter((operation) => operation.outcome === 'ok' && hasWrites(operation));
     let lastMs = Number.NEGATIVE_INFINITY;
     for (const { revision, invokedMs } of writes.sort((a, b) => a.revision - b.revision)) {
       lastMs = Math.max(lastMs, invokedMs);

@@ -124,16 +124,16 @@ function lateByClocks(period: TtlPeriod, seenAliveMs: number, options: LeaseChec
   const quietFromMs = seenAliveMs - graceMs;
   if (quietFromMs < period.beganToMs || clocks.lowest(quietFromMs, seenAliveMs) <= dueMs + toleranceMs)
     return false;
-  return undisturbed(quietFromMs, seenAliveMs, options);
+  return isUndisturbed(quietFromMs, seenAliveMs, options);
 }
 
 function lateByRates(period: TtlPeriod, seenAliveMs: number, options: LeaseCheckOptions): boolean {
   const { clocks, graceMs, toleranceMs = 1 } = options;
   const longestMs = period.ttlMs / (clocks.rates.slowest * (1 - SLEW)) + graceMs + toleranceMs;
-  return seenAliveMs - period.beganToMs > longestMs && undisturbed(period.beganToMs, seenAliveMs, options);
+  return seenAliveMs - period.beganToMs > longestMs && isUndisturbed(period.beganToMs, seenAliveMs, options);
 }
 
-function undisturbed(fromMs: number, toMs: number, { disturbances }: LeaseCheckOptions): boolean {
+function isUndisturbed(fromMs: number, toMs: number, { disturbances }: LeaseCheckOptions): boolean {
   return !disturbances.some((one) => one.fromMs <= toMs && one.toMs >= fromMs);
 }
 

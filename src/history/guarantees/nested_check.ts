@@ -8,7 +8,13 @@
  * skipped, and `judged` counts the rest.
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
-import { isWrite, type OperationRecord, type Violation, Violations, wrote } from '../events/observations.ts';
+import {
+  hasWrites,
+  isWrite,
+  type OperationRecord,
+  type Violation,
+  Violations,
+} from '../events/observations.ts';
 import {
   type Entry,
   executeTxn,
@@ -66,7 +72,7 @@ class NestedCheck {
 
   #checkResponse(operation: OperationRecord, answer: ModelTxnResult | undefined): void {
     const { id, client, revision, nested } = operation;
-    const before = isWrite(operation) && wrote(operation) ? revision - 1 : revision;
+    const before = isWrite(operation) && hasWrites(operation) ? revision - 1 : revision;
     const expected = executeTxn(nested!.asked, before, this.#stateAt);
     if (expected === undefined) {
       this.#undecided++;

@@ -17,7 +17,7 @@
  */
 import type { EventHistory } from '../events/event_history.ts';
 import type { Change, OperationRecord, Step, Violation, WatcherRecord } from '../events/observations.ts';
-import { Violations, wrote } from '../events/observations.ts';
+import { hasWrites, Violations } from '../events/observations.ts';
 import type { ModelTxn } from '../events/reference_txn.ts';
 import { RevisionTimeBounds } from '../events/revision_time_bounds.ts';
 
@@ -71,7 +71,7 @@ export function checkPermissions(
     if (outcome === 'ok' && level === 'linearizable' && atRevision === 0) {
       allowed++;
       const fromMs = Math.max(invokedMs, known.notBefore(operation.revision));
-      const toMs = wrote(operation) ? Math.min(settledMs, known.notAfter(operation.revision)) : settledMs;
+      const toMs = hasWrites(operation) ? Math.min(settledMs, known.notAfter(operation.revision)) : settledMs;
       const need = needs.find((one) => !permissions.mayHave(user, one, fromMs, toMs));
       if (need !== undefined)
         found.add(

@@ -16,6 +16,7 @@
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import {
+  hasWrites,
   inRange,
   isWrite,
   type OperationRecord,
@@ -23,7 +24,6 @@ import {
   type Violation,
   Violations,
   type WatcherRecord,
-  wrote,
 } from '../events/observations.ts';
 import { checkVersionNumbers, StateChecker } from './state_check.ts';
 
@@ -78,7 +78,7 @@ function checkRealTime(
       if (revision < newest.revision) {
         violations.add(`read ${id} shows revision ${revision}, ${newest.revision} was known before`, details);
       }
-    } else if (wrote(operation) ? revision <= newest.revision : revision < newest.revision) {
+    } else if (hasWrites(operation) ? revision <= newest.revision : revision < newest.revision) {
       violations.add(`write ${id} got revision ${revision}, ${newest.revision} was known before`, details);
     }
   }
@@ -87,7 +87,7 @@ function checkRealTime(
 /** Checks an operation's response against the state at its revision. */
 function checkResponse(operation: OperationRecord, judge: StateChecker, violations: Violations): void {
   const { id, client, kind, revision, atRevision } = operation;
-  const writes = wrote(operation);
+  const writes = hasWrites(operation);
   const at = isWrite(operation)
     ? writes
       ? revision - 1

@@ -54,7 +54,7 @@ export class TxnGraph {
     if (all.length === 0) return undefined;
     const isData = ({ kind }: Edge): boolean => kind !== 'realtime' && kind !== 'revision';
     const data = this.#components(isData);
-    const component = smallest(data.length > 0 ? data : all);
+    const component = smallestComponent(data.length > 0 ? data : all);
     return this.#shortestCycle(component, data.length > 0 ? isData : () => true);
   }
 
@@ -162,7 +162,7 @@ export class TxnGraph {
   }
 }
 
-function smallest(components: readonly number[][]): number[] {
+function smallestComponent(components: readonly number[][]): number[] {
   return components.reduce((best, one) => (one.length < best.length ? one : best));
 }
 

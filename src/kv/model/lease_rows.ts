@@ -17,7 +17,7 @@ import { SPACE_SYSTEM } from './keyspace.ts';
 const ROW_TAG = 0x6c;
 const HEADER_BYTES = 10;
 
-function header(lease: bigint): Uint8Array {
+function leaseRowPrefix(lease: bigint): Uint8Array {
   const row = new Uint8Array(HEADER_BYTES);
   row[0] = SPACE_SYSTEM;
   row[1] = ROW_TAG;
@@ -28,14 +28,14 @@ function header(lease: bigint): Uint8Array {
 /** Builds the key of the lease index row for a stored key. */
 export function leaseRowKey(lease: bigint, key: Uint8Array): Uint8Array {
   const row = new Uint8Array(HEADER_BYTES + key.length);
-  row.set(header(lease));
+  row.set(leaseRowPrefix(lease));
   row.set(key, HEADER_BYTES);
   return row;
 }
 
 /** Returns the range of a lease's index rows. */
 export function leaseRows(lease: bigint): KeyRange {
-  const start = header(lease);
+  const start = leaseRowPrefix(lease);
   const end = start.slice();
   // Increment the ID. The largest ID carries into the tag byte, which is below 255 and cannot overflow.
   for (let at = HEADER_BYTES - 1; at > 0; at--) {

@@ -23,14 +23,9 @@ import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
 import type { SnapshotFile, SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
-import {
-  decodeJson,
-  encodeJson,
-  PEER_SNAPSHOT,
-  PEER_SNAPSHOT_READ,
-  type PeerOperation,
-} from '../../wire/peer_codec.ts';
+import { encodeJson, PEER_SNAPSHOT, PEER_SNAPSHOT_READ, type PeerOperation } from '../../wire/peer_codec.ts';
 import type { NodeState } from '../node_state.ts';
+import { parsePeerJson } from '../peers/peer_json.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { Applier } from '../replication/applier.ts';
 import type { Snapshots } from '../replication/snapshots.ts';
@@ -156,12 +151,12 @@ export class Repair {
   async servePeer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
     const { applier, snapshots } = this.#options;
     if (operation === PEER_SNAPSHOT_READ) {
-      const { index, offset } = parse(chunkRequestSchema, body);
+      const { index, offset } = parsePeerJson(chunkRequestSchema, body);
       const bytes = snapshots.read(index, offset, CHUNK_BYTES);
       if (bytes === undefined) throw new KvError('NOT_FOUND', `there is no snapshot at index ${index} here`);
       return bytes;
     }
-    const { minIndex } = parse(snapshotRequestSchema, body);
+    const { minIndex } = parsePeerJson(snapshotRequestSchema, body);
     const latest = snapshots.latest();
     if (latest !== undefined && latest.index >= minIndex) {
       const { index, term, sizeBytes } = latest;
@@ -273,7 +268,7 @@ export class Repair {
     const { rpc, applier } = this.#options;
     for (let poll = 0; poll < MAX_POLLS && !this.#shouldAbort(wasLeader); poll++) {
       const request = encodeJson({ minIndex: Math.max(applier.appliedIndex, this.#stuckIndex) });
-      const { made } = parse(
+      const { made } = parsePeerJson(
         snapshotResponseSchema,
         await rpc.call(peer, PEER_SNAPSHOT, request, SNAPSHOT_REQUEST_TIMEOUT_MS),
       );
@@ -325,10 +320,4 @@ export class Repair {
     this.#blocked?.end();
     this.#blocked = undefined;
   }
-}
-
-function parse<T>(schema: z.ZodType<T>, body: Uint8Array): T {
-  const result = schema.safeParse(decodeJson(body));
-  if (result.success) return result.data;
-  throw new KvError('PROTOCOL', `a node sent an unexpected message: ${z.prettifyError(result.error)}`);
 }

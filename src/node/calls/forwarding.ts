@@ -24,7 +24,6 @@ import type {
   NodeStatus,
 } from '../../wire/messages/messages.ts';
 import {
-  decodeJson,
   encodeJson,
   PEER_HASH,
   PEER_LEASE_RENEW,
@@ -42,6 +41,7 @@ import {
   PEER_WRITE,
   type PeerOperation,
 } from '../../wire/peer_codec.ts';
+import { parsePeerJson } from '../peers/peer_json.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { Waiters } from '../waiters.ts';
 
@@ -199,7 +199,7 @@ export class Forwarding {
   }
 
   async members(deadlineMs: number): Promise<MembersResponse> {
-    return parse(membersSchema, await this.#toLeader(PEER_MEMBERS, EMPTY_BODY, deadlineMs));
+    return parsePeerJson(membersSchema, await this.#toLeader(PEER_MEMBERS, EMPTY_BODY, deadlineMs));
   }
 
   async memberAdd(
@@ -207,7 +207,7 @@ export class Forwarding {
     deadlineMs: number,
     identity: Identity | undefined,
   ): Promise<MemberAddResponse> {
-    return parse(
+    return parsePeerJson(
       memberAddedSchema,
       await this.#toLeader(PEER_MEMBER_ADD, encodeJson({ ...request, identity }), deadlineMs),
     );
@@ -218,7 +218,7 @@ export class Forwarding {
     deadlineMs: number,
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
-    return parse(
+    return parsePeerJson(
       membersSchema,
       await this.#toLeader(PEER_MEMBER_PROMOTE, encodeJson({ id, identity }), deadlineMs),
     );
@@ -231,7 +231,7 @@ export class Forwarding {
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
     const body = encodeJson({ id, ...addresses, identity });
-    return parse(membersSchema, await this.#toLeader(PEER_MEMBER_UPDATE, body, deadlineMs));
+    return parsePeerJson(membersSchema, await this.#toLeader(PEER_MEMBER_UPDATE, body, deadlineMs));
   }
 
   async memberRemove(
@@ -239,14 +239,14 @@ export class Forwarding {
     deadlineMs: number,
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
-    return parse(
+    return parsePeerJson(
       membersSchema,
       await this.#toLeader(PEER_MEMBER_REMOVE, encodeJson({ id, identity }), deadlineMs),
     );
   }
 
   async moveLeader(to: NodeId, deadlineMs: number, identity: Identity | undefined): Promise<NodeId> {
-    return parse(
+    return parsePeerJson(
       idSchema,
       await this.#toLeader(PEER_MOVE_LEADER, encodeJson({ id: to, identity }), deadlineMs),
     ).id;
@@ -258,7 +258,7 @@ export class Forwarding {
     const others = raft.status().configuration.members.filter((member) => member.id !== raft.id);
     const answers = await Promise.allSettled(
       others.map(async (member) =>
-        parse(statusSchema, await rpc.call(member.id, PEER_STATUS, EMPTY_BODY, timeoutMs)),
+        parsePeerJson(statusSchema, await rpc.call(member.id, PEER_STATUS, EMPTY_BODY, timeoutMs)),
       ),
     );
     const reached = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
@@ -338,23 +338,23 @@ export async function answerPeer(
     case PEER_MEMBERS:
       return encodeJson(await target.members(options));
     case PEER_MEMBER_ADD: {
-      const { identity, ...request } = parse(memberAddSchema, body);
+      const { identity, ...request } = parsePeerJson(memberAddSchema, body);
       return encodeJson(await target.memberAdd(request, { timeoutMs, identity }));
     }
     case PEER_MEMBER_PROMOTE: {
-      const { id, identity } = parse(idWithIdentitySchema, body);
+      const { id, identity } = parsePeerJson(idWithIdentitySchema, body);
       return encodeJson(await target.memberPromote(id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_REMOVE: {
-      const { id, identity } = parse(idWithIdentitySchema, body);
+      const { id, identity } = parsePeerJson(idWithIdentitySchema, body);
       return encodeJson(await target.memberRemove(id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_UPDATE: {
-      const { id, identity, ...addresses } = parse(memberUpdateSchema, body);
+      const { id, identity, ...addresses } = parsePeerJson(memberUpdateSchema, body);
       return encodeJson(await target.memberUpdate(id, addresses, { timeoutMs, identity }));
     }
     case PEER_MOVE_LEADER: {
-      const { id, identity } = parse(idWithIdentitySchema, body);
+      const { id, identity } = parsePeerJson(idWithIdentitySchema, body);
       return encodeJson({ id: await target.moveLeader(id, { timeoutMs, identity }) });
     }
   }
@@ -364,10 +364,4 @@ function withTrace(command: Uint8Array, trace: TraceContext): Uint8Array {
   const body = new ByteWriter(command.length + 128);
   writeTrace(body, trace);
   return body.raw(command).finish();
-}
-
-function parse<T>(schema: z.ZodType<T>, body: Uint8Array): T {
-  const result = schema.safeParse(decodeJson(body));
-  if (result.success) return result.data;
-  throw new KvError('PROTOCOL', `a node sent an unexpected answer: ${z.prettifyError(result.error)}`);
 }

@@ -25,9 +25,10 @@ import type {
   KeyHash,
   MemberHash,
 } from '../../wire/messages/maintenance_messages.ts';
-import { decodeJson, encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
+import { encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
 import type { ArchiveHold } from '../background/archive_hold.ts';
 import { decodeNodeState } from '../node_state.ts';
+import { parsePeerJson } from '../peers/peer_json.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { Applier } from '../replication/applier.ts';
 import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
@@ -116,7 +117,7 @@ export class MaintenanceService {
    * @throws KvError PROTOCOL, or the errors of `hash`
    */
   async answerHash(body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
-    return encodeJson(await this.#hashWhenReached(parse(requestSchema, body), { timeoutMs }));
+    return encodeJson(await this.#hashWhenReached(parsePeerJson(requestSchema, body), { timeoutMs }));
   }
 
   async #hashWhenReached(request: HashRequest, options: CallOptions): Promise<KeyHash> {
@@ -238,7 +239,7 @@ export class MaintenanceService {
       const hash =
         id === raft.id
           ? await this.#hashWhenReached(request, { timeoutMs })
-          : parse(hashSchema, await rpc.call(id, PEER_HASH, encodeJson(request), timeoutMs));
+          : parsePeerJson(hashSchema, await rpc.call(id, PEER_HASH, encodeJson(request), timeoutMs));
       return { id, hash, problem: '' };
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
@@ -261,12 +262,6 @@ function alarmsOf(result: CommandResult): AlarmsResponse {
   const { type, revision } = throwIfFailed(result);
   if (result.type !== 'alarms') throw new KvError('INTERNAL', `an alarm was answered with ${type}`);
   return { revision, alarms: result.alarms };
-}
-
-function parse<T>(schema: z.ZodType<T>, body: Uint8Array): T {
-  const result = schema.safeParse(decodeJson(body));
-  if (result.success) return result.data;
-  throw new KvError('PROTOCOL', `a node sent something that is no hash: ${z.prettifyError(result.error)}`);
 }
 
 /**

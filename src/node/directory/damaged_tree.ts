@@ -88,17 +88,17 @@ async function findAppliedState(context: TreeRecoveryContext): Promise<KnownStat
   const numbers = (await damagedTreeNumbers(disk, path)).sort((a, b) => b - a);
   for (const directory of ['tree', ...numbers.map((number) => `tree.damaged-${number}`)]) {
     const applied = await readTreeAppliedState(disk, `${path}/${directory}`);
-    if (applied !== undefined && applied.index >= from) return decoded(applied);
+    if (applied !== undefined && applied.index >= from) return decodeKnownState(applied);
   }
   const backup = await readAppliedStateBackup(disk, path);
-  if (backup !== undefined && backup.index >= from) return decoded(backup);
+  if (backup !== undefined && backup.index >= from) return decodeKnownState(backup);
   const snapshot = snapshots.latest();
   // A snapshot beyond the end of the log may have been received but never installed.
   if (snapshot === undefined || snapshot.index < from || snapshot.index > log.lastIndex()) return undefined;
-  return decoded(snapshot);
+  return decodeKnownState(snapshot);
 }
 
-function decoded({ index, term, state }: AppliedState): KnownState {
+function decodeKnownState({ index, term, state }: AppliedState): KnownState {
   return { index, term, state: decodeNodeState(state) };
 }
 

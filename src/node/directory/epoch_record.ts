@@ -81,7 +81,7 @@ function legacyRecord({ nodeId, configuration }: InitialIdentity): Document {
   };
 }
 
-async function read(disk: Disk, path: string): Promise<Document | undefined> {
+async function readEpochFile(disk: Disk, path: string): Promise<Document | undefined> {
   const file = `${path}/${FILE}`;
   if (!(await disk.exists(file))) return undefined;
   const text = new TextDecoder().decode(await disk.readFile(file));
@@ -118,7 +118,7 @@ export class EpochRecord {
 
   /** @throws KvError CORRUPT; DiskError */
   static async open(disk: Disk, path: string, identity: InitialIdentity): Promise<EpochRecord> {
-    return new EpochRecord(disk, path, (await read(disk, path)) ?? legacyRecord(identity));
+    return new EpochRecord(disk, path, (await readEpochFile(disk, path)) ?? legacyRecord(identity));
   }
 
   /** This node's latest durable epoch, which is safe to announce. */

@@ -72,9 +72,9 @@ export async function recoverDirectory(options: RecoverOptions): Promise<Recover
       const survivor = await inspectSurvivor(disk, path);
       refuseSingleNode(survivor);
       if (!(await confirm(survivor))) return undefined;
-      await build(options, survivor);
+      await buildRecoveredFiles(options, survivor);
     }
-    return await swap(disk, path);
+    return await swapInRecoveredFiles(disk, path);
   } catch (error) {
     throw asStorageError(error);
   } finally {
@@ -90,7 +90,7 @@ function refuseSingleNode({ path, identity, configuration }: Survivor): void {
   );
 }
 
-async function build(options: RecoverOptions, survivor: Survivor): Promise<void> {
+async function buildRecoveredFiles(options: RecoverOptions, survivor: Survivor): Promise<void> {
   const { disk, path, ports, config, bumpRevision, onProgress } = options;
   const { identity, configuration, lastIndex, term } = survivor;
   const [tree, log] = [`${path}/tree.recovered`, `${path}/log.recovered`];
@@ -124,7 +124,7 @@ async function build(options: RecoverOptions, survivor: Survivor): Promise<void>
 }
 
 /** Moves the old files aside and the recovered files into place. Each step is synced before the next. */
-async function swap(disk: Disk, path: string): Promise<RecoverResult> {
+async function swapInRecoveredFiles(disk: Disk, path: string): Promise<RecoverResult> {
   const recovered = await readIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`);
   if (recovered === undefined) throw new KvError('INTERNAL', 'the recovered node has no identity');
   const move = async (from: string, to: string): Promise<void> => {

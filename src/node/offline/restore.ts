@@ -63,7 +63,7 @@ export async function restoreDirectory(options: RestoreOptions): Promise<Restore
     if (!(await disk.exists(file))) throw new KvError('NOT_FOUND', `there is no file ${file}`);
     const reader = await openPortable(disk, file);
     try {
-      return await build(options, tempPath, reader);
+      return await buildDataDirectory(options, tempPath, reader);
     } finally {
       await reader.close();
     }
@@ -95,7 +95,11 @@ export async function buildDirectoryAtomically<T>(
   }
 }
 
-async function build(options: RestoreOptions, path: string, reader: SnapshotReader): Promise<RestoreResult> {
+async function buildDataDirectory(
+  options: RestoreOptions,
+  path: string,
+  reader: SnapshotReader,
+): Promise<RestoreResult> {
   const { disk, ports, config, nodeId, members, bumpRevision } = options;
   const { index, term, state } = reader.applied;
   const kv = withRaisedRevision(decodeNodeState(state).kv, bumpRevision);

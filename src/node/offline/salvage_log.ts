@@ -56,9 +56,9 @@ export async function salvageLog(options: SalvageOptions): Promise<SalvageResult
     if (!isBuilt) {
       await disk.removeTree(`${path}/log.salvaged`);
       await checkSalvageable(options);
-      await build(options);
+      await buildSalvagedLog(options);
     }
-    return { setAside: await swap(disk, path), lastIndex: await lastIndexOf(options) };
+    return { setAside: await swapInSalvagedLog(disk, path), lastIndex: await lastIndexOf(options) };
   } catch (error) {
     throw asStorageError(error);
   } finally {
@@ -98,7 +98,7 @@ function openLog({ disk, ports, config }: SalvageOptions, path: string): Promise
 }
 
 /** Writes the new log, beside the old one. */
-async function build(options: SalvageOptions): Promise<void> {
+async function buildSalvagedLog(options: SalvageOptions): Promise<void> {
   const { disk, path } = options;
   const tempPath = `${path}/log.salvaging`;
   await disk.removeTree(tempPath);
@@ -133,7 +133,7 @@ async function append(log: SegmentedLog, entries: readonly Entry[]): Promise<voi
  * Replaces the old log with the salvaged one, syncing each step before the next. Returns the old log's new
  * path.
  */
-async function swap(disk: Disk, path: string): Promise<string> {
+async function swapInSalvagedLog(disk: Disk, path: string): Promise<string> {
   const numbers = (await disk.list(path)).map((name) => Number(DAMAGED_LOG_PATTERN.exec(name)?.[1] ?? 0));
   const newest = Math.max(0, ...numbers);
   const isOldLogMoved = !(await disk.exists(`${path}/log`));

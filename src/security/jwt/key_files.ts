@@ -38,7 +38,7 @@ export class KeyFiles {
 
   /** @throws KvError CONFIG_INVALID if a file cannot be read or the callback rejects its contents */
   static async open(options: KeyFilesOptions): Promise<KeyFiles> {
-    const contents = await read(options);
+    const contents = await readKeyFiles(options);
     options.take(contents);
     return new KeyFiles(options, digestOf(contents));
   }
@@ -59,7 +59,7 @@ export class KeyFiles {
     const { paths, logger, take } = this.#options;
     let digest = '';
     try {
-      const contents = await read(this.#options);
+      const contents = await readKeyFiles(this.#options);
       digest = digestOf(contents);
       if (digest === this.#lastDigest) return;
       take(contents);
@@ -77,7 +77,7 @@ export class KeyFiles {
 }
 
 /** @throws KvError CONFIG_INVALID */
-async function read({ paths, privatePath }: KeyFilesOptions): Promise<Buffer[]> {
+async function readKeyFiles({ paths, privatePath }: KeyFilesOptions): Promise<Buffer[]> {
   if (privatePath !== undefined) checkPrivateFile(privatePath);
   return Promise.all(
     paths.map(async (path) => {

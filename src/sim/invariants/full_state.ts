@@ -60,11 +60,11 @@ export async function compareStates(
 
 async function firstDifference(a: Engine, b: Engine, revision: number): Promise<string> {
   const rows: string[] = [];
-  await forEachRecord(a, revision, (record) => rows.push(describe(record)));
+  await forEachRecord(a, revision, (record) => rows.push(describeRecord(record)));
   let at = 0;
   let difference: string | undefined;
   await forEachRecord(b, revision, (record) => {
-    const row = describe(record);
+    const row = describeRecord(record);
     if (difference === undefined && rows[at] !== row) {
       difference = `it has ${row} where the other one has ${rows[at] ?? 'nothing'}`;
     }
@@ -106,7 +106,14 @@ function checksumRecord(record: StoredRecord, sum: number): number {
   return crc32(record.value, crc32(record.key, crc32(metadata, sum)));
 }
 
-function describe({ key, value, modRevision, createRevision, version, expiresAtMs }: StoredRecord): string {
+function describeRecord({
+  key,
+  value,
+  modRevision,
+  createRevision,
+  version,
+  expiresAtMs,
+}: StoredRecord): string {
   const shown = Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1');
   const expiry = expiresAtMs === 0 ? '' : `, expires at ${expiresAtMs}`;
   return `${JSON.stringify(shown)} (modRevision ${modRevision}, createRevision ${createRevision}, version ${version}, ${value.length} bytes with checksum ${crc32(value)}${expiry})`;

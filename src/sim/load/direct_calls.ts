@@ -91,7 +91,7 @@ export class DirectCalls {
           { type: 'leaseGrant', id: NO_WRITE_ID, lease: 0n, ttlMs: step.ttlMs },
           timeoutMs,
         );
-        if (result.type !== 'lease') throw unexpected(result);
+        if (result.type !== 'lease') throw unexpectedResultError(result);
         return [{ type: 'lease', lease: String(result.lease), ttlMs: result.ttlMs }];
       }
       case 'revoke':
@@ -124,7 +124,7 @@ export class DirectCalls {
 
   async #txn(request: ModelTxn, timeoutMs: number): Promise<ModelTxnResult> {
     const result = await this.#run({ type: 'txn', id: NO_WRITE_ID, ...txnOf(request) }, timeoutMs);
-    if (result.type !== 'txn') throw unexpected(result);
+    if (result.type !== 'txn') throw unexpectedResultError(result);
     return answerOf(result);
   }
 
@@ -299,6 +299,6 @@ function keyBytes(key: string): Uint8Array {
   return storedKey(encoder.encode(key));
 }
 
-function unexpected({ type }: CommandResult): KvError {
+function unexpectedResultError({ type }: CommandResult): KvError {
   return new KvError('PROTOCOL', `unexpected result '${type}'`, { maybeApplied: true });
 }

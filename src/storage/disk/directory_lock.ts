@@ -231,11 +231,11 @@ function writeHolder(fd: number, holder: Holder): void {
 }
 
 /** Matches temporary files that this or an earlier release leaves behind if it is killed while locking. */
-const LEFTOVER = /^LOCK\.(?:[0-9a-f]{12}|(?:\d+|stale)\.[0-9a-f-]{36})$/;
+const TEMPORARY_FILE_PATTERN = /^LOCK\.(?:[0-9a-f]{12}|(?:\d+|stale)\.[0-9a-f-]{36})$/;
 
 function removeLeftovers(path: string): void {
   for (const name of fs.readdirSync(path)) {
-    if (LEFTOVER.test(name)) fs.rmSync(join(path, name), { recursive: true, force: true });
+    if (TEMPORARY_FILE_PATTERN.test(name)) fs.rmSync(join(path, name), { recursive: true, force: true });
   }
 }
 

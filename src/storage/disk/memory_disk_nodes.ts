@@ -193,7 +193,8 @@ function survivingChanges(
         if (random() < 0.5) kept.push(change);
         continue;
       }
-      for (const sector of sectors(change.offset, change.data)) if (random() < 0.5) kept.push(sector);
+      for (const sector of splitIntoSectors(change.offset, change.data))
+        if (random() < 0.5) kept.push(sector);
     }
     return kept;
   }
@@ -213,7 +214,7 @@ function alignedCut(offset: number, cut: number): number {
   return Math.max(0, Math.floor((offset + cut) / SECTOR_BYTES) * SECTOR_BYTES - offset);
 }
 
-function* sectors(offset: number, data: Uint8Array): Generator<FileChange> {
+function* splitIntoSectors(offset: number, data: Uint8Array): Generator<FileChange> {
   let start = 0;
   while (start < data.byteLength) {
     const edge = Math.floor((offset + start) / SECTOR_BYTES + 1) * SECTOR_BYTES - offset;

@@ -99,7 +99,7 @@ export class PreloadCache {
     return this.#loadRest(
       tree,
       versions,
-      distinct([...ranges, ...naming.map(wholeRange)]),
+      deduplicateRanges([...ranges, ...naming.map(wholeRange)]),
       inMemtable,
       pending,
     );
@@ -249,7 +249,7 @@ function supportsSyncReads(tree: Tree): boolean {
 }
 
 /** Returns deduplicated copies of the ranges, keeping the largest limit. */
-function distinct(ranges: readonly LoadRange[]): LoadRange[] {
+function deduplicateRanges(ranges: readonly LoadRange[]): LoadRange[] {
   const known = new Map<string, LoadRange>();
   for (const { start, end, revision, reverse, keysOnly, limit } of ranges) {
     const bounds = `${mapKey(start)}\n${start.length}\n${end === undefined ? '' : mapKey(end)}`;

@@ -11,7 +11,7 @@ import {
   type Entry,
   type EntryKind,
 } from '../../raft/types.ts';
-import { corrupt } from './recovery/recovery.ts';
+import { corruptLogError } from './recovery/recovery.ts';
 import type { EntryPositions } from './segments/entry_positions.ts';
 import { RECORD_HEADER_BYTES, readRecordHeader, recordBytes, recordIsValid } from './segments/format.ts';
 import type { Segment } from './segments/segment.ts';
@@ -65,7 +65,7 @@ export function readEntries(
   const offset = start - segment.position;
   const count = segment.file.readSync(span, offset);
   if (count < span.byteLength) {
-    throw corrupt(segment.file.path, offset + count, 'the file ends within an entry');
+    throw corruptLogError(segment.file.path, offset + count, 'the file ends within an entry');
   }
   for (let index = from; index < next; index++) {
     const position = positions.position(index);
@@ -88,10 +88,10 @@ function decode(
   const header = readRecordHeader(new DataView(span.buffer, span.byteOffset), at);
   const kind = header === undefined ? undefined : KINDS[header.kind];
   if (header === undefined || kind === undefined || header.index !== index || header.length !== length) {
-    throw corrupt(segment.file.path, offset, `entry ${index} is not where it was written`);
+    throw corruptLogError(segment.file.path, offset, `entry ${index} is not where it was written`);
   }
   if (!recordIsValid(bytes, segment.seed)) {
-    throw corrupt(segment.file.path, offset, `checksum mismatch in entry ${index}`);
+    throw corruptLogError(segment.file.path, offset, `checksum mismatch in entry ${index}`);
   }
   const data = bytes.subarray(RECORD_HEADER_BYTES, RECORD_HEADER_BYTES + length);
   return { index, term: header.term, kind, data };

@@ -34,11 +34,15 @@ export async function probeRocksDb(options: ProbeOptions): Promise<string> {
       .createRequire(import.meta.url ?? pathToFileURL(`${process.cwd()}/`).href)
       .resolve(packageName);
   } catch (cause) {
-    throw unavailable(`the package ${packageName} is not installed`, `npm install ${packageName}@5`, cause);
+    throw treeUnavailableError(
+      `the package ${packageName} is not installed`,
+      `npm install ${packageName}@5`,
+      cause,
+    );
   }
   const problem = await loadInChild(path, options.timers, options.limitMs ?? PROBE_TIMEOUT_MS);
   if (problem !== undefined) {
-    throw unavailable(
+    throw treeUnavailableError(
       `${packageName} cannot be loaded by Node ${process.version} (${problem})`,
       'build it from source for this Node (npm rebuild rocksdb --build-from-source) or run a Node that its binary works on',
     );
@@ -85,7 +89,7 @@ function errorLine(stderr: string): string {
   return (lines.find((line) => /Error|what\(\)|abort/i.test(line)) ?? lines.at(-1) ?? '').trim();
 }
 
-function unavailable(what: string, remedy: string, cause?: unknown): KvError {
+function treeUnavailableError(what: string, remedy: string, cause?: unknown): KvError {
   return new KvError(
     'TREE_UNAVAILABLE',
     `the RocksDB tree is not available: ${what}. Either use storage.tree "tables" (in a new directory), or ${remedy}.`,

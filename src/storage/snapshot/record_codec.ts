@@ -115,14 +115,14 @@ export class RecordReader {
     const bytes = this.bytes;
     let offset = this.#offset;
     let byte = bytes[offset++];
-    if (byte === undefined) throw truncated();
+    if (byte === undefined) throw truncatedRecordError();
     let value = byte & 0x7f;
     let factor = 128;
     while (byte >= 0x80) {
       // Bound the length. A long run of zero groups would pass the range check and eventually produce NaN.
       if (factor > MAX_FACTOR) throw new RangeError('a number is longer than allowed');
       byte = bytes[offset++];
-      if (byte === undefined) throw truncated();
+      if (byte === undefined) throw truncatedRecordError();
       value += (byte & 0x7f) * factor;
       if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('a number is out of range');
       factor *= 128;
@@ -142,7 +142,7 @@ export class RecordReader {
     this.keyLength = this.#varint();
     this.valueLength = this.#varint();
     const shape = this.bytes[this.#offset++];
-    if (shape === undefined) throw truncated();
+    if (shape === undefined) throw truncatedRecordError();
     this.shape = shape;
     this.createRevision = this.#varint();
     this.version = this.#varint();
@@ -158,7 +158,7 @@ export class RecordReader {
       throw new RangeError('a key or value is longer than allowed');
     }
     this.end = this.#offset + this.keyLength + this.valueLength;
-    if (this.end > this.bytes.length) throw truncated();
+    if (this.end > this.bytes.length) throw truncatedRecordError();
   }
 
   /** Returns the last decoded record. Its key and value are views. */
@@ -184,6 +184,6 @@ export class RecordReader {
   }
 }
 
-function truncated(): RangeError {
+function truncatedRecordError(): RangeError {
   return new RangeError('a record ends too early');
 }

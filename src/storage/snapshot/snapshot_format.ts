@@ -69,21 +69,22 @@ export type Decoded<T> =
   | { readonly ok: true; readonly value: T }
   | { readonly ok: false; readonly problem: string };
 
-function bad(problem: string): { ok: false; problem: string } {
+function decodeFailure(problem: string): { ok: false; problem: string } {
   return { ok: false, problem };
 }
 
 /** Validates the fixed part of a header and returns the length of the state. */
 export function decodeStateLength(fixed: Uint8Array, fileBytes: number): Decoded<number> {
-  if (fixed.length < HEADER_FIXED_BYTES) return bad('the header is cut off');
-  for (let i = 0; i < MAGIC.length; i++) if (fixed[i] !== MAGIC[i]) return bad('this is not a snapshot file');
+  if (fixed.length < HEADER_FIXED_BYTES) return decodeFailure('the header is cut off');
+  for (let i = 0; i < MAGIC.length; i++)
+    if (fixed[i] !== MAGIC[i]) return decodeFailure('this is not a snapshot file');
   const view = viewOf(fixed);
   const version = view.getUint16(8, true);
-  if (version !== VERSION) return bad(`format version ${version} is unknown (known: ${VERSION})`);
-  if (view.getUint16(10, true) !== 0) return bad('a reserved field is not zero');
+  if (version !== VERSION) return decodeFailure(`format version ${version} is unknown (known: ${VERSION})`);
+  if (view.getUint16(10, true) !== 0) return decodeFailure('a reserved field is not zero');
   const length = view.getUint32(12, true);
   if (length > MAX_STATE_BYTES || HEADER_FIXED_BYTES + length + CRC_BYTES + FOOTER_BYTES > fileBytes)
-    return bad('the header names more bytes than the file has');
+    return decodeFailure('the header names more bytes than the file has');
   return { ok: true, value: length };
 }
 
@@ -108,10 +109,10 @@ export function decodeHeader(bytes: Uint8Array): Decoded<AppliedState> {
   const view = viewOf(bytes);
   const end = bytes.length - CRC_BYTES;
   if (crc32(bytes.subarray(0, end)) !== view.getUint32(end, true))
-    return bad('the checksum of the header is wrong');
+    return decodeFailure('the checksum of the header is wrong');
   const index = getU64(view, 16);
   const term = getU64(view, 24);
-  if (index === undefined || term === undefined) return bad('index or term is out of range');
+  if (index === undefined || term === undefined) return decodeFailure('index or term is out of range');
   return { ok: true, value: { index, term, state: bytes.subarray(HEADER_FIXED_BYTES, end) } };
 }
 
@@ -169,13 +170,13 @@ export function encodeFooter(footer: Footer): Uint8Array {
 }
 
 export function decodeFooter(bytes: Uint8Array): Decoded<Footer> {
-  if (bytes.length < FOOTER_BYTES) return bad('the footer is cut off');
+  if (bytes.length < FOOTER_BYTES) return decodeFailure('the footer is cut off');
   const view = viewOf(bytes);
   if (crc32(bytes.subarray(0, 24)) !== view.getUint32(24, true))
-    return bad('the checksum of the footer is wrong');
+    return decodeFailure('the checksum of the footer is wrong');
   const recordCount = getU64(view, 4);
   const sizeBytes = getU64(view, 12);
   if (view.getUint32(0, true) !== 0 || recordCount === undefined || sizeBytes === undefined)
-    return bad('the footer is malformed');
+    return decodeFailure('the footer is malformed');
   return { ok: true, value: { recordCount, sizeBytes, blocksCrc: view.getUint32(20, true) } };
 }

@@ -68,28 +68,33 @@ async function contentBytes(file: DiskFile): Promise<number> {
   for (;;) {
     const header = await readBytes(file, at, BLOCK_HEADER_BYTES);
     if (header.length < BLOCK_HEADER_BYTES)
-      throw corrupt(file, Math.min(at, total), 'the file ends without a footer');
+      throw corruptSnapshotError(file, Math.min(at, total), 'the file ends without a footer');
     const { payloadLength } = decodeBlockHeader(header);
     if (payloadLength === 0) break;
     at += BLOCK_HEADER_BYTES + payloadLength;
   }
-  if (at + FOOTER_BYTES > total) throw corrupt(file, at, 'the file ends within its footer');
+  if (at + FOOTER_BYTES > total) throw corruptSnapshotError(file, at, 'the file ends within its footer');
   return at + FOOTER_BYTES;
 }
 
 async function checkTrailer(file: DiskFile, sizeBytes: number): Promise<void> {
   const total = file.sizeBytes();
   if (total !== sizeWithTrailer(sizeBytes))
-    throw corrupt(file, sizeBytes, `${total - sizeBytes} B follow the snapshot that are none of it`);
+    throw corruptSnapshotError(
+      file,
+      sizeBytes,
+      `${total - sizeBytes} B follow the snapshot that are none of it`,
+    );
   const hash = createHash('sha256');
   const end = total - DIGEST_BYTES;
   for (let at = 0; at < end; at += READ_BYTES)
     hash.update(await readBytes(file, at, Math.min(READ_BYTES, end - at)));
   const found = await readBytes(file, end, DIGEST_BYTES);
-  if (Buffer.compare(hash.digest(), found) !== 0) throw corrupt(file, end, 'the SHA-256 at the end is wrong');
+  if (Buffer.compare(hash.digest(), found) !== 0)
+    throw corruptSnapshotError(file, end, 'the SHA-256 at the end is wrong');
 }
 
-function corrupt(file: DiskFile, offset: number, problem: string): KvError {
+function corruptSnapshotError(file: DiskFile, offset: number, problem: string): KvError {
   return new KvError('CORRUPT', `${file.path}: damaged at offset ${offset}: ${problem}`, {
     details: { file: file.path, offset, problem },
   });

@@ -99,9 +99,9 @@ function valueToJson(field: NamedField, value: unknown): unknown {
  * @throws KvError INVALID_ARGUMENT
  */
 export function fromJson(type: AnyMessageType, json: unknown, depth = 0): GenericMessage {
-  if (depth > MAX_NESTING) throw invalid(type.name, `nested more than ${MAX_NESTING} deep`);
+  if (depth > MAX_NESTING) throw invalidFieldError(type.name, `nested more than ${MAX_NESTING} deep`);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
-    throw invalid(type.name, 'not an object');
+    throw invalidFieldError(type.name, 'not an object');
   const message: GenericMessage = { ...type.defaults };
   for (const { name, repeated } of type.fields) if (repeated) message[name] = [];
   for (const [name, value] of Object.entries(json)) {
@@ -120,7 +120,7 @@ function camelCase(name: string): string {
 
 function fieldFromJson(field: NamedField, value: unknown, depth: number): unknown {
   if (!field.repeated) return valueFromJson(field, value, depth);
-  if (!Array.isArray(value)) throw invalid(field.name, 'not a list');
+  if (!Array.isArray(value)) throw invalidFieldError(field.name, 'not a list');
   return value.map((item) => valueFromJson(field, item, depth));
 }
 
@@ -128,13 +128,13 @@ function valueFromJson(field: NamedField, value: unknown, depth: number): unknow
   if (field.message !== undefined) return fromJson(field.message(), value, depth + 1);
   switch (field.kind) {
     case 'bytes':
-      if (typeof value !== 'string') throw invalid(field.name, 'not base64');
+      if (typeof value !== 'string') throw invalidFieldError(field.name, 'not base64');
       return new Uint8Array(decodeBase64(field.name, value));
     case 'string':
-      if (typeof value !== 'string') throw invalid(field.name, 'not a string');
+      if (typeof value !== 'string') throw invalidFieldError(field.name, 'not a string');
       return value;
     case 'bool':
-      if (typeof value !== 'boolean') throw invalid(field.name, 'not a truth value');
+      if (typeof value !== 'boolean') throw invalidFieldError(field.name, 'not a truth value');
       return value;
     case 'enum':
       return enumFromJson(field, value);
@@ -147,22 +147,23 @@ function enumFromJson(field: NamedField, value: unknown): number {
   if (typeof value === 'number' && Number.isInteger(value) && Math.abs(value) < 2 ** 31) return value;
   const values = field.enumType?.values ?? {};
   if (typeof value !== 'string' || !Object.hasOwn(values, value)) {
-    throw invalid(field.name, 'not one of its values');
+    throw invalidFieldError(field.name, 'not one of its values');
   }
   return values[value]!;
 }
 
 function integerFromJson(field: NamedField, value: unknown): number | bigint {
   const text = typeof value === 'number' ? String(value) : value;
-  if (typeof text !== 'string' || !INTEGER.test(text)) throw invalid(field.name, 'not a whole number');
+  if (typeof text !== 'string' || !INTEGER.test(text))
+    throw invalidFieldError(field.name, 'not a whole number');
   const big = BigInt(text);
   const [least, most] = LIMITS[field.kind] ?? [0n, 0n];
-  if (big < least || big > most) throw invalid(field.name, 'out of its range');
+  if (big < least || big > most) throw invalidFieldError(field.name, 'out of its range');
   if (field.kind === 'bigInt64' || field.kind === 'bigUint64') return big;
   // Clamp to a safe integer, as the binary decoder does. No real revision gets that large.
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(Number.MAX_SAFE_INTEGER, Number(big)));
 }
 
-function invalid(where: string, what: string): KvError {
+function invalidFieldError(where: string, what: string): KvError {
   return new KvError('INVALID_ARGUMENT', `${where}: ${what}`);
 }

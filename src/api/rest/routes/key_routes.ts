@@ -77,7 +77,7 @@ export const KEY_ROUTES: readonly Route[] = [
     ],
     async handle(call) {
       const key = requestedKey(call);
-      if (key !== undefined) return read(call, key, call);
+      if (key !== undefined) return readKey(call, key, call);
       const page = await readPage(call.door.service, call.query, call.options);
       call.answer.send(200, JSON_TYPE, JSON.stringify(page));
     },
@@ -116,11 +116,11 @@ function readRoute(method: Method, { path, inPath, inQuery }: KeyLocation): Rout
       },
       { status: 304, description: 'The client has this value', content: {} },
     ],
-    handle: (call) => read(call, requireKey(call), call),
+    handle: (call) => readKey(call, requireKey(call), call),
   });
 }
 
-async function read(
+async function readKey(
   { door, request, answer, options }: Omit<RoutedRequest, 'path'>,
   key: Uint8Array,
   {

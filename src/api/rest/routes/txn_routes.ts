@@ -18,7 +18,7 @@ export const TXN_ROUTES: readonly Route[] = [
     isKeyed: true,
     body: Txn,
     answer: TxnResponseSchema,
-    handle: (call) => run(call, txnBody(call.body, BYTES, call.door.limits)),
+    handle: (call) => submitTxn(call, txnBody(call.body, BYTES, call.door.limits)),
   }),
   jsonRoute({
     method: 'POST',
@@ -29,12 +29,15 @@ export const TXN_ROUTES: readonly Route[] = [
     answer: TxnResponseSchema,
     handle: (call) => {
       const success = batchOperations(call.body.operations, BYTES, call.door.limits);
-      return run(call, { compares: [], success, failure: [] });
+      return submitTxn(call, { compares: [], success, failure: [] });
     },
   }),
 ];
 
-async function run({ door, options, id }: Pick<RoutedRequest, 'door' | 'options' | 'id'>, body: TxnBody) {
+async function submitTxn(
+  { door, options, id }: Pick<RoutedRequest, 'door' | 'options' | 'id'>,
+  body: TxnBody,
+) {
   const command = { type: 'txn', id, ...body } as const;
   const { revision, succeeded, results } = await write(door.service, command, 'txn', options);
   return { revision, succeeded, results: results.map(resultJson) };

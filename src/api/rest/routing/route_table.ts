@@ -3,7 +3,7 @@ import { HttpProblem } from './problem.ts';
 import type { Route } from './route.ts';
 
 /** Path parameters that may contain slashes. */
-const WITH_SLASHES: ReadonlySet<string> = new Set(['key', 'name']);
+const MULTI_SEGMENT_PARAMETERS: ReadonlySet<string> = new Set(['key', 'name']);
 
 interface PathRoutes {
   readonly pattern: RegExp;
@@ -50,7 +50,7 @@ function pathRoutes(route: Route): PathRoutes {
   const names: string[] = [];
   const pattern = route.path.replace('.', '\\.').replace(/\{(\w+)\}/g, (_, name: string) => {
     names.push(name);
-    return WITH_SLASHES.has(name) ? '(.+)' : '([^/]+)';
+    return MULTI_SEGMENT_PARAMETERS.has(name) ? '(.+)' : '([^/]+)';
   });
   const end = pattern.endsWith(')') ? '' : '/?';
   return { pattern: new RegExp(`^${pattern}${end}$`), names, byMethod: new Map([[route.method, route]]) };

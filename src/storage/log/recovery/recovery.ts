@@ -64,7 +64,7 @@ export interface LogImage {
   readonly dirtyTail: boolean;
 }
 
-export function corrupt(path: string, offset: number, problem: string): KvError {
+export function corruptLogError(path: string, offset: number, problem: string): KvError {
   return new KvError('CORRUPT', `${path} at offset ${offset}: ${problem}`, {
     details: { file: path, offset, problem },
   });
@@ -142,7 +142,7 @@ export async function readLog(
     );
   }
   if (anomaly !== undefined && (await scan.wasDurable(anomaly))) {
-    throw corrupt(files[anomaly.at]!.path, anomaly.offset, anomaly.problem);
+    throw corruptLogError(files[anomaly.at]!.path, anomaly.offset, anomaly.problem);
   }
   if (segments.length > 0) checkStart(files[0]!, replay);
   const beyond = files.slice(segments.length);
@@ -167,7 +167,7 @@ function lostTailError(
   anomaly: (Anomaly & { readonly file: SegmentFile }) | undefined,
 ): KvError {
   if (all.every(({ name }) => name.name !== segment)) {
-    return corrupt(
+    return corruptLogError(
       `${path}/${segment}`,
       0,
       `the file is missing, with ${offset} bytes that had been durable`,
@@ -176,19 +176,23 @@ function lostTailError(
   // If the anomaly is an unused file after the durable end, the lost data was in the previous file.
   const isUnusedFile = anomaly?.offset === 0 && anomaly.file.name.name > segment;
   if (anomaly !== undefined && !isUnusedFile) {
-    return corrupt(anomaly.file.path, anomaly.offset, anomaly.problem);
+    return corruptLogError(anomaly.file.path, anomaly.offset, anomaly.problem);
   }
   const missing = position - (last?.endPosition ?? 0);
   const problem = `${missing} bytes that had been durable are missing after this`;
-  return corrupt(last?.file.path ?? `${path}/${segment}`, last?.end ?? 0, problem);
+  return corruptLogError(last?.file.path ?? `${path}/${segment}`, last?.end ?? 0, problem);
 }
 
 function checkStart(first: SegmentFile, replay: Replay): void {
   if (first.name.sequence > replay.lowestSequence) {
-    throw corrupt(first.path, 0, `segment ${replay.lowestSequence}, which comes before this one, is missing`);
+    throw corruptLogError(
+      first.path,
+      0,
+      `segment ${replay.lowestSequence}, which comes before this one, is missing`,
+    );
   }
   if (!replay.finish()) {
-    throw corrupt(first.path, 0, `entries after ${replay.startIndex} are missing`);
+    throw corruptLogError(first.path, 0, `entries after ${replay.startIndex} are missing`);
   }
 }
 

@@ -33,7 +33,7 @@ export type ReadResult =
 
 const BLANK: ReadResult = { type: 'blank' };
 
-function bad(problem: string): ReadResult {
+function invalidRecord(problem: string): ReadResult {
   return { type: 'bad', problem };
 }
 
@@ -81,7 +81,7 @@ export class RecordReader {
       const found = this.#inspect(offset);
       if (typeof found !== 'number') return found;
       await this.#load(offset, found);
-      if (!this.#covers(offset, found)) return bad('the file ends before its length');
+      if (!this.#covers(offset, found)) return invalidRecord('the file ends before its length');
     }
   }
 
@@ -93,14 +93,14 @@ export class RecordReader {
     if (!this.#covers(offset, headBytes)) return headBytes;
     const at = offset - this.#windowOffset;
     if (isZero(this.#window.subarray(at, at + headBytes))) return BLANK;
-    if (left < RECORD_HEADER_BYTES) return bad('the file ends within a record header');
+    if (left < RECORD_HEADER_BYTES) return invalidRecord('the file ends within a record header');
     const header = readRecordHeader(this.#view, at);
-    if (header === undefined) return bad('no record header here');
+    if (header === undefined) return invalidRecord('no record header here');
     const sizeBytes = recordBytes(header.length);
-    if (sizeBytes > left) return bad('the file ends within a record');
+    if (sizeBytes > left) return invalidRecord('the file ends within a record');
     if (!this.#covers(offset, sizeBytes)) return sizeBytes;
     const bytes = this.#window.subarray(at, at + sizeBytes);
-    if (!recordIsValid(bytes, this.#seed)) return bad('checksum mismatch');
+    if (!recordIsValid(bytes, this.#seed)) return invalidRecord('checksum mismatch');
     const data = bytes.subarray(RECORD_HEADER_BYTES, RECORD_HEADER_BYTES + header.length);
     return { type: 'record', header, data, sizeBytes };
   }

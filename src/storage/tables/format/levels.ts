@@ -160,7 +160,7 @@ export class Levels {
     const levels = this.levels.map((tables, level) => {
       const remaining = tables.filter((table) => !removed.has(table.info.fileNumber));
       found += tables.length - remaining.length;
-      return level === change.level ? sorted([...remaining, ...change.added], level) : remaining;
+      return level === change.level ? sortLevel([...remaining, ...change.added], level) : remaining;
     });
     if (found !== removed.size) throw new LevelsError('a compaction removes tables that are not there');
     return Levels.of(levels, this.flushSequence);
@@ -203,7 +203,7 @@ function lowerBound(tables: readonly PlacedTable[], key: Uint8Array): number {
   return low;
 }
 
-function sorted(tables: readonly PlacedTable[], level: number): PlacedTable[] {
+function sortLevel(tables: readonly PlacedTable[], level: number): PlacedTable[] {
   return tables.toSorted((a, b) => {
     const newer = level === 0 ? b.flushSequence - a.flushSequence : 0;
     return newer !== 0 ? newer : compareKeys(a.info.smallestKey, b.info.smallestKey);

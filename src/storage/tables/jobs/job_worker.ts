@@ -58,7 +58,7 @@ function send(message: FromWorker): void {
   port?.postMessage(message);
 }
 
-async function settle(id: number, work: Promise<TableInfo[]>): Promise<void> {
+async function reportOutcome(id: number, work: Promise<TableInfo[]>): Promise<void> {
   try {
     send({ type: 'done', id, tables: await work });
   } catch (error) {
@@ -71,12 +71,12 @@ async function settle(id: number, work: Promise<TableInfo[]>): Promise<void> {
 port.on('message', (message: ToWorker) => {
   switch (message.type) {
     case 'flush':
-      void settle(message.id, runner.flush(message.job));
+      void reportOutcome(message.id, runner.flush(message.job));
       break;
     case 'merge': {
       const control = new MergeControlProxy((bytes) => send({ type: 'take', id: message.id, bytes }));
       merges.set(message.id, control);
-      void settle(message.id, runner.merge(message.job, control));
+      void reportOutcome(message.id, runner.merge(message.job, control));
       break;
     }
     case 'granted':

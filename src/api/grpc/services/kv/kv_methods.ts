@@ -79,7 +79,7 @@ class KvMethods {
     const command = putCommand(request);
     this.#headers.requireLeader(call);
     return this.#write(command, call).then((result) => {
-      if (result.type !== 'put') throw unexpected(result);
+      if (result.type !== 'put') throw unexpectedResultError(result);
       const { previous } = result;
       return {
         header: this.#headers.header(result.revision),
@@ -92,7 +92,7 @@ class KvMethods {
     const command = encodeCommand({ type: 'txn', id: NO_WRITE_ID, ...txnBodyOf(request) });
     this.#headers.requireLeader(call);
     const result = await this.#write(command, call);
-    if (result.type !== 'txn') throw unexpected(result);
+    if (result.type !== 'txn') throw unexpectedResultError(result);
     return {
       header: this.#headers.header(result.revision),
       succeeded: result.succeeded,
@@ -131,7 +131,7 @@ class KvMethods {
         operation: { ...operation, ...range },
       });
       const result = await this.#write(command, call);
-      if (result.type !== 'delete') throw unexpected(result);
+      if (result.type !== 'delete') throw unexpectedResultError(result);
       return result;
     };
     let result: DeleteResult;
@@ -244,6 +244,6 @@ function isEmptyRange(key: Uint8Array, end: Uint8Array | undefined): boolean {
   return end !== undefined && compareKeys(key, end) >= 0;
 }
 
-function unexpected(result: CommandResult): KvError {
+function unexpectedResultError(result: CommandResult): KvError {
   return new KvError('INTERNAL', `a write was answered with '${result.type}'`);
 }

@@ -43,7 +43,7 @@ export async function deleteLongRange(
   let deleted = 0;
   for (let remaining: KeyRange | undefined = range; ; ) {
     try {
-      const [first, rest]: readonly [KeyRange, KeyRange | undefined] = await split(
+      const [first, rest]: readonly [KeyRange, KeyRange | undefined] = await splitRange(
         remaining,
         maxKeys,
         options,
@@ -61,7 +61,7 @@ export async function deleteLongRange(
 }
 
 /** Splits a range into a first part of about `maxKeys` keys and the remainder, if any. */
-async function split(
+async function splitRange(
   range: KeyRange,
   maxKeys: number,
   { service, ports, call }: LongDeleteOptions,

@@ -25,7 +25,7 @@ const MAX_PENDING = 2 * MAX_WATCHES;
 const NO_WATCH = -1;
 const EMPTY_RANGE = 'mvcc: watcher range is empty';
 const DUPLICATE_ID = 'mvcc: duplicate watch ID provided on the WatchStream';
-const TOO_MANY = 'etcdserver: too many requests';
+const TOO_MANY_REQUESTS = 'etcdserver: too many requests';
 
 export function watchService(context: EtcdContext, ports: Ports): ServiceTable {
   return {
@@ -146,7 +146,7 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
 
   #create(request: WatchCreateRequest): void {
     this.#enqueue(() => {
-      if (this.#watches.size >= MAX_WATCHES) return this.#rejectCreate(TOO_MANY);
+      if (this.#watches.size >= MAX_WATCHES) return this.#rejectCreate(TOO_MANY_REQUESTS);
       if (watchedRange(request).isEmpty) return this.#rejectCreate(EMPTY_RANGE);
       const id = this.#idFor(request.watch_id);
       if (id === undefined) return this.#rejectCreate(DUPLICATE_ID);
