@@ -331,9 +331,27 @@ test('history is rewritten where waiting would hold back space or let level 0 gr
   const runsOf = (compaction: Compaction | undefined): number => expectMerge(compaction).inputs.length;
   assert.is(runsOf(pick(levelsOf([hotFlushes(2)]), 150)), 2, 'no newer flush exists');
   assert.is(runsOf(pick(levelsOf([hotFlushes(2, { tombstoneCount: 1 })]), 90)), 2, 'a tombstone');
-  assert.is(runsOf(pickGarbage(levelsOf([hotFlushes(2)]), 90, OPTIONS)), 2, 'the disk is nearly full');
+  assert.is(
+    runsOf(pickGarbage(levelsOf([hotFlushes(2)]), 90, OPTIONS)),
+    2,
+    'another merge has found no room',
+  );
   assert.is(runsOf(pick(levelsOf([hotFlushes(4)]), 90)), 4, 'nothing has expired');
   assert.is(runsOf(pick(levelsOf([hotFlushes(4, { keyCount: 90 })]), 150)), 4, 'little garbage');
+});
+
+test('expired tombstones do not wait for the history in another table of their flush', () => {
+  const revisions = (smallestRevision: number, largestRevision: number) => ({
+    smallestRevision,
+    largestRevision,
+  });
+  const deleted = placedTable('a', 'm', { fileBytes: 9_000, ...revisions(1, 100) });
+  const level0 = [
+    placedTable('a', 'z', { flushSequence: 3, ...revisions(301, 400) }),
+    placedTable('a', 'm', { flushSequence: 2, tombstoneCount: 100, ...revisions(101, 200) }),
+    placedTable('n', 'z', { flushSequence: 2, ...revisions(201, 300) }),
+  ];
+  assert.equal(expectMerge(pick(levelsOf([level0, [deleted]]), 250)).inputs.at(-1), [deleted]);
 });
 
 test.run();

@@ -250,11 +250,12 @@ class Picker {
     const flushesOf = (tables: readonly PlacedTable[]): number[] =>
       tables.map((table) => table.flushSequence);
     const retained = group.upper.filter(({ info }) => info.largestRevision > this.#compactRevision);
-    const reached = retained.filter(({ info }) => info.smallestRevision <= this.#compactRevision);
-    if (reached.length === retained.length || reached.some(({ info }) => info.tombstoneCount > 0))
-      return group;
+    const isReached = ({ info }: PlacedTable): boolean => info.smallestRevision <= this.#compactRevision;
+    if (retained.every(isReached)) return group;
     const firstRetained = Math.min(...flushesOf(retained));
-    if (firstRetained === Math.min(...flushesOf(group.upper))) return undefined;
+    const spared = group.upper.filter((table) => table.flushSequence >= firstRetained);
+    if (spared.some((table) => table.info.tombstoneCount > 0 && isReached(table))) return group;
+    if (spared.length === group.upper.length) return undefined;
     return flushedUpTo(this.#levels, group, firstRetained - 1);
   }
 
