@@ -1,7 +1,7 @@
 // Point reads of immutable tables. A lookup descends the levels, checks key bounds, revisions, bloom filters
 // and block indexes, and searches cached blocks.
 //
-//   version  +0 u32 levelCount  +4 u32 0  +8 {u32 first, u32 count} x levelCount
+//   version  +0 u32 levelCount  +4 u32 number  +8 {u32 first, u32 count} x levelCount
 //            `first` points to the level's table slots
 //   slot     16 B: +0 u32 table  +4 u32 largestKey  +8 u32 largestKeyLength  +12 u32 0
 //   table    +0 u32 filter (its first block)  +4 u32 filterBlocks

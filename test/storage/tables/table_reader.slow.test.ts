@@ -176,19 +176,19 @@ test('keeps no file of a table that was replaced', () =>
       newest = await flush(200);
       await tree.settled();
       for (let i = 0; i < 400; i++) reader.get(key(i), newest);
+      // Only Linux lists open descriptors in /proc.
+      const open = (process.platform === 'linux' ? readdirSync('/proc/self/fd') : []).flatMap((fd) => {
+        try {
+          return [readlinkSync(`/proc/self/fd/${fd}`)];
+        } catch {
+          // The descriptor used for the directory listing is already closed.
+          return [];
+        }
+      });
+      const deleted = open.filter((target) => target.startsWith(directory) && target.endsWith('(deleted)'));
+      assert.equal(deleted, []);
+      assert.ok(process.platform !== 'linux' || open.some((target) => target.startsWith(directory)));
     }
-    // Only Linux lists open descriptors in /proc.
-    const open = (process.platform === 'linux' ? readdirSync('/proc/self/fd') : []).flatMap((fd) => {
-      try {
-        return [readlinkSync(`/proc/self/fd/${fd}`)];
-      } catch {
-        // The descriptor used for the directory listing is already closed.
-        return [];
-      }
-    });
-    const deleted = open.filter((target) => target.startsWith(directory) && target.endsWith('(deleted)'));
-    assert.equal(deleted, []);
-    assert.ok(process.platform !== 'linux' || open.some((target) => target.startsWith(directory)));
     reader.close();
   }));
 

@@ -38,6 +38,7 @@ import {
 export const DEFER_TO_MAIN = Symbol('ask');
 
 const FILE_NUMBER = 48;
+const VERSION_NUMBER_AT = 4;
 const LEVELS_AT = 8;
 const SLOT_BYTES = 16;
 const RAW_LENGTH_BYTES = 4;
@@ -55,7 +56,7 @@ export class TableReader {
   readonly #epoch: EpochReader;
   /** Open file descriptors, keyed by table file number. */
   readonly #files = new Map<number, number>();
-  #version = 0;
+  #versionNumber: number | undefined = 0;
 
   constructor(place: SharedTreeSlot) {
     this.#slot = place;
@@ -85,7 +86,8 @@ export class TableReader {
     this.#epoch.enter();
     try {
       const version = views.publishedVersion();
-      if (version !== this.#version && !this.#switchVersion(version)) return DEFER_TO_MAIN;
+      if (this.#word(version + VERSION_NUMBER_AT) !== this.#versionNumber && !this.#switchVersion(version))
+        return DEFER_TO_MAIN;
       scratch.stage(key);
       let status = scratch.lookup(version, key.length, revision);
       while (status === NEED_BLOCK) {
@@ -121,7 +123,7 @@ export class TableReader {
         closeSync(file);
       }
     }
-    this.#version = version;
+    this.#versionNumber = this.#word(version + VERSION_NUMBER_AT);
     return true;
   }
 

@@ -45,7 +45,7 @@ export class TableVersion {
     const { u32 } = this.#memory;
     const { address, levels } = this;
     u32[address >>> 2] = levels.length;
-    u32[(address + 4) >>> 2] = 0;
+    u32[(address + 4) >>> 2] = ++this.#memory.lastVersionNumber;
     let slot = address + HEADER_BYTES + levels.length * LEVEL_BYTES;
     for (const [number, level] of levels.entries()) {
       const place = (address + HEADER_BYTES + number * LEVEL_BYTES) >>> 2;
