@@ -7,7 +7,7 @@
 
 import { isCorruptionError, KvError } from '../errors.ts';
 import type { TimerHandle } from '../ports.ts';
-import { removedMembers } from '../raft/configuration.ts';
+import { hasNoPeers, removedMembers } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';
 import { PEER_STATUS } from '../wire/peer_codec.ts';
 import { FollowerRetention, Housekeeping } from './background/housekeeping.ts';
@@ -105,7 +105,7 @@ export class KvorumNode {
     const { engine, log, stateMachine, identity } = storage;
     const nowMs = (): number => ports.clock.monotonicMs();
     const fail = (error: unknown): void => this.#replication.readyLoop.fail(error);
-    this.#replication = new ReplicationParts(options, storage, {
+    const replication = new ReplicationParts(options, storage, {
       configurationApplied: (configuration, before) => this.#configurationApplied(configuration, before),
       roleChanged: () => this.#roleChanged(),
       beforeRestore: () => this.#watches.beforeRestore(),
@@ -113,29 +113,30 @@ export class KvorumNode {
       onDamage: (error, stuck) => this.#repair.reportCorruption(error, stuck),
       isIntact: () => this.#repair.blocked === undefined,
     });
-    const replication = this.#replication;
+    this.#replication = replication;
+    const { raft } = replication;
     const pendingInstall = (): Promise<void> | undefined =>
       this.#repair.blocked ?? replication.snapshots.pendingInstall;
-    const isSingleNode = (): boolean => replication.raft.status().configuration.members.length <= 1;
+    const isSingleNode = (): boolean => hasNoPeers(raft.status().configuration, raft.id);
     this.#rpc = new PeerRpc(replication.transport, nowMs, ports.random, (operation, body, timeoutMs) =>
       operation === PEER_STATUS && body.length > 0
         ? dispatchStatusQuery(body, {
             epoch: (question) => this.#startCheck.answer(question),
             upgrade: (question) => this.features.answer(question),
           })
-        : answerPeer(this.service, () => replication.raft.role === 'leader', operation, body, timeoutMs),
+        : answerPeer(this.service, () => raft.role === 'leader', operation, body, timeoutMs),
     );
     this.#startCheck = new StartCheck({
-      ...{ record, raft: replication.raft, rpc: this.#rpc, logger, path: options.path },
+      ...{ record, raft, rpc: this.#rpc, logger, path: options.path },
       ...{ timers: ports.timers, random: ports.random, onFailure: fail },
       keepsAcknowledged: config.storage.durability === 'fsync',
       onLogEnd: (id, lastIndex) => {
-        replication.raft.followerLostEntries(id, lastIndex);
+        raft.followerLostEntries(id, lastIndex);
         replication.readyLoop.scheduleIfNeeded();
       },
     });
     this.#membership = new Membership({
-      raft: replication.raft,
+      raft,
       applier: replication.applier,
       waiters: replication.waiters,
       clock: ports.clock,
@@ -173,8 +174,7 @@ export class KvorumNode {
       applier: replication.applier,
       config: config.storage,
       isLowOnSpace: () => this.#diskReserve.released,
-      followersNeedAfter: () =>
-        retention.lowest(replication.raft, replication.snapshots.latest()?.index ?? 0),
+      followersNeedAfter: () => retention.lowest(raft, replication.snapshots.latest()?.index ?? 0),
       archivedUpTo: () => maintenance.hold.retainAfterIndex(),
       beforeCut: (index, applied) =>
         backUpAppliedState(backup, replication.applier.appliedConfiguration, index, applied),
@@ -185,7 +185,7 @@ export class KvorumNode {
       diskReserve: this.#diskReserve,
       lowestPin: () => Math.min(pinnedRevisions.lowest(), this.#watches.lowestNeeded()),
     });
-    this.#time = new ClockSync(replication.raft, replication.transport, replication.storeClock);
+    this.#time = new ClockSync(raft, replication.transport, replication.storeClock);
     this.#frames = new PeerFrames({ ...replication, rpc: this.#rpc, time: this.#time, logger, ports });
     this.#forwarding = new Forwarding({
       ...{ ...replication, rpc: this.#rpc, clock: ports.clock },

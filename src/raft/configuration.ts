@@ -53,6 +53,11 @@ export function isMember(configuration: Configuration, id: NodeId): boolean {
   return isVoter(configuration, id) || configuration.learners.includes(id);
 }
 
+/** True if there is no member besides `id`. */
+export function hasNoPeers(configuration: Configuration, id: NodeId): boolean {
+  return configuration.members.every((member) => member.id === id);
+}
+
 /** True when `id` alone is a quorum. */
 export function isSoleVoter(configuration: Configuration, id: NodeId): boolean {
   return (

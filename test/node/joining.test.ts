@@ -2,6 +2,7 @@
 import * as assert from 'uvu/assert';
 import { startAutoPromotion } from '../../src/node/directory/joining.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
+import type { Service } from '../../src/service/service.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
@@ -31,6 +32,31 @@ test('a node that catches up slowly reports itself as a learner, and is promoted
     await until(() => configuration().voters.includes(3), 'the promotion');
     promotion.stop();
     assert.equal([roleWhileBehind, node.service.status().role], ['learner', 'follower']);
+  } finally {
+    await lab.stop();
+  }
+});
+
+test('a node that catches up slowly keeps a leader that its configuration does not list yet', async () => {
+  const lab = await ClusterLab.start(1, { raft: { maxAppendBytes: 65_536, maxInflightBytes: 65_536 } });
+  try {
+    const founder = await lab.leader();
+    await lab.join(founder);
+    for (let i = 0; i < 60; i++) await founder.store.put(`key${i}`, new Uint8Array(60_000));
+    const leader = await lab.join(founder);
+    await sleep(1_000);
+    await founder.node.service.memberPromote(leader.id);
+    await founder.node.service.moveLeader(leader.id);
+    const { revision } = await leader.store.put('last', 'one');
+    lab.network.setLink(leader.id, 4, { delayMs: 200 });
+    const { node } = await lab.join(leader);
+
+    await sleep(7_000);
+    assert.is(node.parts.replication.raft.status().configuration.lastId, 2);
+    const service: Service = node.service;
+    const { members } = await service.memberUpdate(4, { clientAddress: 'elsewhere:4' });
+    assert.is(members.at(-1)?.clientAddress, 'elsewhere:4');
+    await until(() => node.service.status().revision >= revision, 'the node to catch up');
   } finally {
     await lab.stop();
   }

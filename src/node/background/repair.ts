@@ -19,6 +19,7 @@ import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { TimerHandle, Timers } from '../../ports.ts';
+import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
@@ -115,7 +116,7 @@ export class Repair {
   reportCorruption(error: unknown, stuck: boolean): void {
     if (this.#closed) return;
     const { raft, applier, logger, onState, onFailure } = this.#options;
-    const isSingleNode = raft.status().configuration.members.length <= 1;
+    const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
     if (isSingleNode && stuck) return onFailure(error);
     if (stuck && this.#blocked === undefined) {
       this.#stuckIndex = applier.appliedIndex + 1;

@@ -96,7 +96,10 @@ export class MembershipCalls {
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
     const { raft, forwarding } = this.#options;
-    const known = raft.status().configuration.members.find((member) => member.id === id);
+    const local = raft.status().configuration;
+    // This node may not have heard of a new member yet.
+    const { members } = id > local.lastId ? await forwarding.members(deadlineMs) : local;
+    const known = members.find((member) => member.id === id);
     if (known === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
     // A leader on an older release requires the peer address and ignores the client address.
     const addresses = { peerAddress: peerAddress ?? known.peerAddress, clientAddress };

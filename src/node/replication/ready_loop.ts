@@ -372,7 +372,9 @@ export class ReadyLoop {
   #removePeerLater(id: NodeId): void {
     const { timers, transport } = this.#options;
     timers.after(FORGET_PEER_MS, () => {
-      const { members } = this.#raft.status().configuration;
+      const { members, lastId } = this.#raft.status().configuration;
+      // While this node catches up, its configuration can be older than the peer, which may be the leader.
+      if (id > lastId) return;
       if (this.#stopped || members.some((member) => member.id === id) || !this.#knownPeers.delete(id)) return;
       transport.removePeer(id);
     });
