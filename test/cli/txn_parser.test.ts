@@ -6,6 +6,7 @@ import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/t
 import { parseMember } from '../../src/cli/serve.ts';
 import { displayBytes, table } from '../../src/cli/terminal/output.ts';
 import { KvError } from '../../src/errors.ts';
+import { leaseText } from '../../src/wire/commands/lease_codec.ts';
 import { test } from '../suite.ts';
 
 function assertRejected(run: () => unknown, code: KvError['code'], text: string): void {
@@ -176,6 +177,11 @@ test('bytes that are text are shown as text, others in base64; columns are as wi
     ]),
     'a    bb\nccc',
   );
+});
+
+test('0x before an ID that `kvorum lease` prints names the same lease, also with the top bit set', () => {
+  for (const lease of [16n, 2n ** 63n - 1n, -(2n ** 63n), -1n])
+    assert.is(Reflect.get(parseCondition(`lease a = 0x${leaseText(lease)}`), 'lease'), lease);
 });
 
 test.run();

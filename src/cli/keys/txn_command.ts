@@ -26,6 +26,7 @@ export function addTxn(program: Command): void {
       `
 Conditions   'value KEY = VALUE'  'version KEY > N'  'create KEY = N'  'mod KEY = N'  'lease KEY = ID'  'exists KEY'  'missing KEY'   (= != < >)
              'prefix PREFIX' or 'range KEY END' in place of KEY: true for each of these keys
+             ID is decimal; write 0x before the hexadecimal id that kvorum lease prints
 Operations   'put KEY VALUE'  'keep KEY' (a put that keeps the value); with: prev, keep-lease, ttl=MILLISECONDS
              'get KEY'  'touch KEY MILLISECONDS'  'del KEY'  'del-prefix PREFIX'  'del-range KEY END'; with: prev
              'get-prefix PREFIX'  'get-range KEY END'; with: limit=N, keys, count, counted, descend, sort=key|version|create|mod|value,

@@ -28,6 +28,7 @@ import type {
 } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { leaseFromText } from '../../wire/commands/lease_codec.ts';
 import { positiveInteger } from '../endpoints.ts';
 import { parseKeyArgument } from '../terminal/output.ts';
 
@@ -83,7 +84,9 @@ function parseKeys(words: readonly string[]): Keys | undefined {
 
 /** Parses a lease ID in decimal, or in hexadecimal with a 0x prefix. */
 function parseLeaseNumber(text: string): bigint {
-  if (/^(\d{1,19}|0x[0-9a-f]{1,16})$/i.test(text)) return BigInt(text);
+  if (/^\d{1,19}$/.test(text)) return BigInt(text);
+  const lease = /^0x/i.test(text) ? leaseFromText(text.slice(2)) : undefined;
+  if (lease !== undefined) return lease;
   throw new KvError(
     'INVALID_ARGUMENT',
     `the lease is ${JSON.stringify(text)}, allowed: a whole number, hexadecimal behind 0x`,
