@@ -272,7 +272,10 @@ export interface Service {
    * @throws KvError REQUEST_TOO_LARGE
    */
   range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse>;
-  /** Reads one page of a range of any size. The records are copies. */
+  /**
+   * Reads one page of a range of any size. The records are copies. No rate limit counts this call, so a door
+   * may use it only to continue a request that `range` or `write` has admitted.
+   */
   rangePage(request: RangePageRequest, options?: CallOptions): Promise<RangePageResponse>;
   watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle>;
   readonly leases: LeaseService;

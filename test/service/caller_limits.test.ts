@@ -185,4 +185,11 @@ test('names of any length are counted, and without an address or a limit nobody 
   assert.is(new Logins(0, 0).countAllowedGuesses('root', 'a'), 1_000);
 });
 
+test('a streamed range counts as one request, however many pages the node reads for it', () => {
+  const requests = new Requests(10, 10);
+  assert.is(requests.countAdmitted('ann', '10.0.0.1', 'rangePage'), 100);
+  assert.is(requests.countAdmitted('ann', '10.0.0.1', 'range'), 10, 'pages take no token');
+  assert.is(requests.countAdmitted('ann', '10.0.0.1', 'rangePage'), 100, 'pages need no token');
+});
+
 test.run();

@@ -17,9 +17,13 @@ export interface CallerRateLimiterOptions {
   readonly addressRequestsPerSecond: number;
 }
 
-/** `auth.identify` is exempt because it always accompanies another call. */
+/**
+ * `auth.identify` is exempt because it always accompanies another call. `rangePage` continues a `range` or a
+ * `write` that has taken its token: with a token per page, a large range could fail on every attempt.
+ */
 const EXEMPT_CALLS: ReadonlySet<string> = new Set([
   'auth.identify',
+  'rangePage',
   'leases.keepAlive',
   'status',
   'clusterStatus',
