@@ -202,6 +202,7 @@ export class ClusterNode {
     if (raft.role === 'leader') {
       cluster.invariants.leaderElected(raft.term, this.id, this.visible);
       const { configuration, commit } = raft.status();
+      cluster.invariants.checkLeaderIsVoter(this.id, configuration, this.#hasConfigurationAfter(commit));
       cluster.invariants.committed(
         commit,
         this.visible.term(commit),
@@ -209,6 +210,13 @@ export class ClusterNode {
         (id) => cluster.nodes.get(id)?.disk.log,
       );
     }
+  }
+
+  #hasConfigurationAfter(commit: number): boolean {
+    for (let index = commit + 1; index <= this.visible.lastIndex(); index++) {
+      if (this.visible.at(index)?.kind === ENTRY_CONFIGURATION) return true;
+    }
+    return false;
   }
 
   #onReadState(context: number, index: number): void {
