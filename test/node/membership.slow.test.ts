@@ -29,15 +29,16 @@ async function assertSameState(lab: ClusterLab, a: LabNode, b: LabNode): Promise
     () => a.node.service.status().appliedIndex === b.node.service.status().appliedIndex,
     `nodes ${a.id} and ${b.id} to be equally far`,
   );
-  const read = async ({ store }: LabNode): Promise<string[]> => {
-    const rows: string[] = [];
-    for await (const { key, value, modRevision, version } of store.scan({ level: 'eventual' })) {
-      rows.push(`${text(key)}=${text(value)}@${modRevision}.${version}`);
-    }
-    return rows;
-  };
-  assert.equal(await read(a), await read(b));
+  assert.equal(await localRows(a), await localRows(b));
   assert.ok(lab.nodes.size > 0);
+}
+
+async function localRows({ store }: LabNode, revision?: number): Promise<string[]> {
+  const rows: string[] = [];
+  for await (const { key, value, modRevision, version } of store.scan({ level: 'eventual', revision })) {
+    rows.push(`${text(key)}=${text(value)}@${modRevision}.${version}`);
+  }
+  return rows;
 }
 
 test('a cluster grows from one to three and shrinks back to one under load; nothing acknowledged is lost', async () => {
@@ -70,7 +71,7 @@ test('a cluster grows from one to three and shrinks back to one under load; noth
     );
     const before = acknowledged.size;
     await until(() => acknowledged.size > before + 50, 'writes to three nodes');
-    await assertJoinersHaveRevision(lab);
+    await assertJoinersMatchFounder(lab);
 
     // Remove the initial member first, which forces a leader change.
     for (const id of [1, 2]) {
@@ -92,8 +93,16 @@ test('a cluster grows from one to three and shrinks back to one under load; noth
   }
 });
 
-async function assertJoinersHaveRevision(lab: ClusterLab): Promise<void> {
-  for (const id of [2, 3]) assert.ok(lab.node(id).node.service.status().revision > 0);
+/** Compares at one revision, because the writers keep running. */
+async function assertJoinersMatchFounder(lab: ClusterLab): Promise<void> {
+  const { revision } = lab.node(1).node.service.status();
+  const expected = await localRows(lab.node(1), revision);
+  assert.ok(expected.length > 0);
+  for (const id of [2, 3]) {
+    const joiner = lab.node(id);
+    await until(() => joiner.node.service.status().revision >= revision, `node ${id} to catch up`);
+    assert.equal(await localRows(joiner, revision), expected, `the keys of node ${id}`);
+  }
 }
 
 async function removeMember(lab: ClusterLab, id: number): Promise<void> {
