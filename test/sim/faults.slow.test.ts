@@ -297,4 +297,22 @@ test('a run with a plan is the same each time, and every invariant holds', async
   }
 });
 
+for (const [which, olderMs, newerMs, remainingDelayMs] of [
+  ['older', 100, 300, 30],
+  ['newer', 300, 100, 20],
+] as const) {
+  test(`a disk regains its speed after two overlapping slowdowns when the ${which} ends first`, () =>
+    scene(1, async ({ world, begin }) => {
+      const disk = world.disk(1);
+      const healthy = disk.speed;
+      await begin({ kind: 'slowDisk', durationMs: olderMs, node: 1, delayMs: [20, 20] });
+      await begin({ kind: 'slowDisk', durationMs: newerMs, node: 1, delayMs: [30, 30] });
+      await world.sleep(200);
+      const withOneLeft = disk.speed;
+      await world.sleep(200);
+      assert.equal(disk.speed, healthy);
+      assert.equal(withOneLeft.syncMs, [remainingDelayMs, remainingDelayMs]);
+    }));
+}
+
 test.run();

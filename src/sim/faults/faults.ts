@@ -312,12 +312,13 @@ export class Faults {
         };
       case 'slowDisk': {
         this.#traceStep(step, lane);
-        const before = node.disk.speed;
         const { delayMs } = step;
-        node.disk.speed = { readMs: delayMs, writeMs: delayMs, syncMs: delayMs, nameMs: delayMs };
-        return () => {
-          node.disk.speed = before;
-        };
+        return node.disk.overrideSpeed({
+          readMs: delayMs,
+          writeMs: delayMs,
+          syncMs: delayMs,
+          nameMs: delayMs,
+        });
       }
       case 'stuckDisk':
         this.#traceStep(step, lane);

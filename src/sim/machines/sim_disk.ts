@@ -40,7 +40,9 @@ export class SimDisk {
   readonly memory: MemoryDisk;
   readonly lane: string;
   readonly random: SeededRandom;
-  speed: DiskSpeed;
+  readonly #baseSpeed: DiskSpeed;
+  /** The active overrides, oldest first. */
+  #overrides: { readonly speed: DiskSpeed }[] = [];
   /** Multiplies the latency of every operation. */
   slowness = 1;
   readonly #trace: Trace;
@@ -52,7 +54,7 @@ export class SimDisk {
   constructor(options: SimDiskOptions) {
     this.lane = options.lane;
     this.random = options.random;
-    this.speed = options.speed ?? DEFAULT_DISK_SPEED;
+    this.#baseSpeed = options.speed ?? DEFAULT_DISK_SPEED;
     this.#trace = options.trace;
     this.memory = new MemoryDisk({ delay: (operation) => this.#delay(operation) });
     this.memory.observer = {
@@ -79,6 +81,19 @@ export class SimDisk {
     const waiting = this.#waiting;
     this.#waiting = [];
     for (const resume of waiting) resume();
+  }
+
+  get speed(): DiskSpeed {
+    return this.#overrides.at(-1)?.speed ?? this.#baseSpeed;
+  }
+
+  /** Returns a function that ends the override. Overrides end in any order; the newest active one applies. */
+  overrideSpeed(speed: DiskSpeed): () => void {
+    const override = { speed };
+    this.#overrides.push(override);
+    return () => {
+      this.#overrides = this.#overrides.filter((other) => other !== override);
+    };
   }
 
   /**
