@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { thrownBy } from './outcomes.ts';
 import { test } from './suite.ts';
-import { testPorts, useVirtualTime } from './virtual_time.ts';
+import { blockFor, testPorts, useVirtualTime } from './virtual_time.ts';
 import { sleep, until } from './waiting.ts';
 
 useVirtualTime();
@@ -24,6 +24,16 @@ test('timers run exactly at their deadlines, in order, until they are cancelled'
 
 test('a wait for a condition that never holds fails at its limit', async () => {
   assert.match(String(await thrownBy(until(() => false, 'a leader', 100))), 'not within 100 ms: a leader');
+});
+
+test('blocking advances the clock at once and delays the timers that become due', async () => {
+  const startMs = clock.monotonicMs();
+  const ranAtMs: number[] = [];
+  timers.after(5, () => ranAtMs.push(clock.monotonicMs() - startMs));
+  blockFor(20);
+  assert.equal([clock.monotonicMs() - startMs, ranAtMs], [20, []]);
+  await sleep(1);
+  assert.equal(ranAtMs, [20]);
 });
 
 test.run();

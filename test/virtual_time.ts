@@ -7,8 +7,8 @@
  *
  * Invariants: time advances by one fixed step a turn of the event loop, and only while a timer is set. A
  * stalled machine therefore expires no timeout. Timers run in the order of their deadlines. Computation takes
- * no virtual time, so a test of processor time needs real time. So does a test that writes at full speed and
- * expects periodic housekeeping to keep up.
+ * no virtual time unless the test calls `blockFor`. A test that expects periodic housekeeping to keep up must
+ * therefore limit its write rate.
  */
 import type { Clock, Ports, TimerHandle } from '../src/ports.ts';
 import { realPorts } from '../src/real_ports.ts';
@@ -67,6 +67,10 @@ class VirtualTime implements Clock {
     return { cancel: () => next.cancel() };
   }
 
+  blockFor(ms: number): void {
+    this.#nowMs += ms;
+  }
+
   #isDue(): boolean {
     const first = this.#timers[0];
     return first !== undefined && first.atMs <= this.#nowMs;
@@ -98,6 +102,12 @@ let virtual: VirtualTime | undefined;
  */
 export function useVirtualTime({ paced = false } = {}): void {
   virtual = new VirtualTime(paced);
+}
+
+/** Simulates synchronous work: the clock advances at once, and timers that became due run late. */
+export function blockFor(ms: number): void {
+  if (virtual === undefined) throw new Error('blockFor needs useVirtualTime()');
+  virtual.blockFor(ms);
 }
 
 export const testPorts: Ports = {

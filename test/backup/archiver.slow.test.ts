@@ -9,12 +9,14 @@ import { encryptionKeyOf } from '../../src/backup/archive/encryption_key.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
 import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { archivedPuts, LabSource, MemoryTarget, type RunningArchiver, startArchiver } from './archive_lab.ts';
+
+useVirtualTime();
 
 const keyNames = (from: number, to: number): string[] =>
   Array.from({ length: to - from }, (_, at) => `key/${from + at}`);
@@ -178,7 +180,7 @@ test('a log that was cut before it was archived is a gap at once, and a new snap
     assert.equal([coverage.stretches.length, coverage.gaps.length], [2, 1]);
     assert.is(coverage.gaps[0]!.after.index, archived);
     const health = healthOf(coverage, await readArchiveStatus(target), {
-      nowMs: Date.now(),
+      nowMs: testPorts.clock.wallMs(),
       maxLagMs: 60_000,
     });
     assert.equal(health.problems, ['there is 1 gap']);
@@ -192,7 +194,7 @@ test('a log that was cut before it was archived is a gap at once, and a new snap
 test('an archiver without the key of the archive ends with what is wrong, and gives the lease back', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
-    const random = realPorts().random;
+    const random = testPorts.random;
     const key = encryptionKeyOf(random.bytes(32));
     const first = startArchiver(target, new LabSource(lab), { seal: { compress: false, key, random } });
     await waitForCatchUp(lab, first, target);

@@ -7,13 +7,15 @@ import {
 } from '../../src/backup/restore_prefix.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { text } from '../bytes.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 
-const { clock } = realPorts();
+useVirtualTime();
+
+const { clock } = testPorts;
 
 async function withStore(use: (store: Store) => Promise<void>): Promise<void> {
   const lab = await ClusterLab.start(1);

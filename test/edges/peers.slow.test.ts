@@ -40,11 +40,14 @@ import {
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
 import { assertStillServes, framed, Lab } from '../transports/tcp_lab.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { safeInteger } from '../wire/command_arbitraries.ts';
 import { countInput, edgeParameters, edgeRuns, report } from './edge_guard.ts';
 import { mutate, noise, steps } from './mutations.ts';
 import { commandBytes, kvError, raftBytes } from './valid_inputs.ts';
+
+useVirtualTime();
 
 const RUNS = edgeRuns(20);
 const MAX_ROGUE_PEERS = 8;

@@ -15,8 +15,11 @@ import { timeBudgetMs } from '../budget.ts';
 import { text } from '../bytes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

@@ -7,8 +7,11 @@ import * as assert from 'uvu/assert';
 import type { TxnRequest } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
+
+useVirtualTime();
 
 const KEYS = 300;
 const KIB = 1024;

@@ -10,22 +10,24 @@ import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import type { Member } from '../../src/raft/types.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { StreamTransport } from '../../transports/stream_transport.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { tcpTransport } from '../transports/tcp_lab.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { LAB_CONFIG } from './cluster_lab.ts';
 import { diskUntilCrash } from './disk_of_this_life.ts';
+
+useVirtualTime({ paced: true });
 
 const config = parseConfig(LAB_CONFIG);
 
 function transportOf(id: number, clusterId: string, members: readonly Member[]): StreamTransport {
   const listen = members[id - 1]!.peerAddress;
   return tcpTransport({
-    ...{ id, clusterId, listen, ports: realPorts() },
+    ...{ id, clusterId, listen, ports: testPorts },
     ...{ reconnectMinMs: 5, reconnectMaxMs: 40, refusedRetryMs: 100 },
   });
 }
@@ -34,7 +36,7 @@ function startNode(id: number, disk: MemoryDisk, members: readonly Member[]): Pr
   return KvorumNode.start({
     path: 'node',
     config,
-    ports: realPorts(),
+    ports: testPorts,
     disk: diskUntilCrash(disk),
     logger: silentLogger,
     version: 'test',

@@ -12,8 +12,11 @@ import { timeBudgetMs } from '../budget.ts';
 import { text } from '../bytes.ts';
 import { spreadOrder } from '../storage/trees/crash_harness.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -58,11 +61,11 @@ for (const copyOnWrite of [false, true]) {
         const node = lab.node(1);
         const before = disk.operations;
         if (at > 0) disk.takeRoomAt(at, (at % 7) * 10 * KIB);
-        const timer = setInterval(() => disk.giveRoom(), 60);
+        const timer = testPorts.timers.every(60, () => disk.giveRoom());
         try {
           for (let i = 0; i < 60; i++) await putWithRetry(node, `k${i % 20}`, `${i}`.padEnd(60 * KIB, '.'));
         } finally {
-          clearInterval(timer);
+          timer.cancel();
         }
         const operations = disk.operations - before;
         for (let i = 40; i < 60; i++)
@@ -114,7 +117,7 @@ test('a follower whose disk is filled at any operation of an installation catche
       disk.copyOnWrite = runs % 2 === 0;
       const node = await lab.startNode(id);
       disk.takeRoomAt(1 + ((runs * 7) % 60), (runs % 5) * 30 * KIB);
-      const timer = setInterval(() => disk.giveRoom(), 100);
+      const timer = testPorts.timers.every(100, () => disk.giveRoom());
       try {
         const { appliedIndex } = leader.node.service.status();
         await until(
@@ -124,7 +127,7 @@ test('a follower whose disk is filled at any operation of an installation catche
         );
         assert.is(node.ended.is, false, `run ${runs}: ${String(node.ended.reason)}`);
       } finally {
-        clearInterval(timer);
+        timer.cancel();
         disk.makeRoom();
       }
     }

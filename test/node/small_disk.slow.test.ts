@@ -7,13 +7,21 @@ import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const DISK_BYTES = 24 * MIB;
 const SPEEDUP = 20;
+/**
+ * Housekeeping truncates the log on a timer. A writer that fills the disk within one round is rejected early,
+ * because the log and the tables both hold its data.
+ */
+const WRITE_BYTES_PER_MS = 32 * KIB;
 /** Use the default sizes, which are too large for this disk. The store must scale them down itself. */
 const CONFIG: ConfigInput = {
   storage: { memtableSizeBytes: 64 * MIB, segmentSizeBytes: 64 * MIB, preallocateBytes: 8 * MIB },
@@ -69,6 +77,7 @@ for (const [valueBytes, keepEvery] of [
         const batch = Array.from({ length: Math.max(1, (64 * KIB) / valueBytes) }, () => count++);
         const results = await Promise.all(batch.map((i) => isAccepted(store.put(`key-${i}`, value))));
         if (!results.every((taken) => taken)) refused++;
+        await sleep((batch.length * valueBytes) / WRITE_BYTES_PER_MS);
       }
       assert.ok(count * valueBytes > DISK_BYTES / 2, `${(count * valueBytes) / MIB} MiB were taken`);
       const fullBytes = disk.usedBytes();

@@ -11,8 +11,11 @@ import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { failureIfAny } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { blockFor, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const KEYS = 120;
@@ -61,11 +64,6 @@ async function tables(disk: MemoryDisk): Promise<string[]> {
   return [];
 }
 
-function busyFor(ms: number): void {
-  const endMs = performance.now() + ms;
-  while (performance.now() < endMs);
-}
-
 function assertUnreadable(failure: KvError | undefined, what: string): void {
   assert.ok(failure !== undefined, `${what}: it failed`);
   assert.is(failure.code, 'CORRUPT', `${what}: ${failure.message}`);
@@ -87,7 +85,7 @@ class ReadFaultInjector {
     disk.observer = {
       read: (path) => {
         if (!path.endsWith('.kvt')) return;
-        if (slow) for (const start = performance.now(); performance.now() - start < 0.2; );
+        if (slow) blockFor(0.2);
         if (++this.reads >= this.#firstFailingRead)
           throw new DiskError('IO', path, `${path}: EIO: i/o error, read`);
       },
@@ -271,7 +269,7 @@ test('writes of a lone node keep their order, though one of them waits for what 
   try {
     const { store } = await lab.leader();
     // Slow reads make the store switch from synchronous to asynchronous reads.
-    lab.disks.get(1)!.observer = { read: () => busyFor(SLOW_READ_MS) };
+    lab.disks.get(1)!.observer = { read: () => blockFor(SLOW_READ_MS) };
     const order = ['in memory 1', keyOf(3), 'in memory 2', keyOf(50), 'in memory 3', 'in memory 4', keyOf(3)];
     for (let round = 0; round < 3; round++) {
       for (let i = 60; i < 70; i++) await store.get(keyOf(i));
