@@ -4,12 +4,12 @@ import * as assert from 'uvu/assert';
 import { startTcpDoor, type TcpDoor, type TcpDoorOptions } from '../../src/api/tcp/door.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
 import type { KvError } from '../../src/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readWelcome, writeGet, writeHello, writeWatch } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
+import { testPorts } from '../virtual_time.ts';
 import { sleep } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
 
@@ -108,7 +108,7 @@ export async function withDoor(
 ): Promise<void> {
   const config = parseConfig({ door: { clientListen: '127.0.0.1:0', ...door } });
   const service = new FakeService();
-  const options = { service, config: config.server, limits: config.limits, ports: realPorts(), ...more };
+  const options = { service, config: config.server, limits: config.limits, ports: testPorts, ...more };
   const started = await startTcpDoor(options);
   const clients: RawClient[] = [];
   try {

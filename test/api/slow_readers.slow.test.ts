@@ -16,15 +16,17 @@ import { ResponseBudget } from '../../src/api/response_budget.ts';
 import { startTcpDoor } from '../../src/api/tcp/door.ts';
 import { parseConfig } from '../../src/config.ts';
 import { RangeReads } from '../../src/node/calls/reads/range_reads.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { readRangeResponse, writeRange, writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
 import { RawClient, socketTurns, toStoredKey } from './raw_client.ts';
+
+useVirtualTime({ paced: true });
 
 const MIB = 1024 * 1024;
 const LIMIT = 36 * MIB;
@@ -66,7 +68,7 @@ async function start(): Promise<Lab> {
   const { server: door, limits } = parseConfig({
     door: { clientListen: '127.0.0.1:0', maxQueuedBytes: LIMIT },
   });
-  const ports = realPorts();
+  const ports = testPorts;
   const service = new FakeService();
   const answers = new ResponseBudget({ limitBytes: LIMIT, ports });
   const lab = { service, answers, tcp: '', etcd: '', peakBytes: 0, requestTimeoutMs: 60_000 };

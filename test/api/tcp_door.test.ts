@@ -4,17 +4,18 @@ import * as assert from 'uvu/assert';
 import { startTcpDoor } from '../../src/api/tcp/door.ts';
 import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readGetResponse, writeGet, writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
-
 import { frame, getFields, putFields, socketTurns, watchFields, withDoor } from './raw_client.ts';
+
+useVirtualTime({ paced: true });
 
 test('a put and a get are answered; a missing key reads as absent; the time-out is passed on', () =>
   withDoor(async (door, service, dial) => {
@@ -323,7 +324,7 @@ test('an address that is taken is refused with its name', async () => {
     const config = parseConfig({ door: { clientListen: door.address } });
     const service = new FakeService();
     try {
-      await startTcpDoor({ service, config: config.server, limits: config.limits, ports: realPorts() });
+      await startTcpDoor({ service, config: config.server, limits: config.limits, ports: testPorts });
       assert.unreachable();
     } catch (error) {
       assert.instance(error, KvError);

@@ -10,7 +10,7 @@ import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 
-import { getFields, putFields, socketTurns, toStoredKey, watchFields, withDoor } from './raw_client.ts';
+import { getFields, putFields, toStoredKey, watchFields, withDoor } from './raw_client.ts';
 
 test('a scan streams pages of one revision as far as its credit goes, and can be cancelled', () =>
   withDoor(async (_door, service, dial) => {
@@ -45,7 +45,9 @@ test('a scan streams pages of one revision as far as its credit goes, and can be
         assert.is(page.revision, 50);
         for (const record of page.records) keys.push(Buffer.from(record.key).toString());
         // The server sends no further page until the client grants credit.
-        await socketTurns(5);
+        // Such a page would precede the PONG.
+        client.send(OPCODE.PING, 99);
+        await client.next(99);
         assert.is(client.frames.length, page.more ? 0 : 1);
         client.send(OPCODE.CREDIT, 7, (writer) => void writer.varint(sizeBytes));
       }
@@ -80,7 +82,7 @@ test('a scan streams pages of one revision as far as its credit goes, and can be
   }));
 
 test('a page or an event that the client cannot take ends its stream; a single page can be cancelled while it is fetched', () =>
-  withDoor(async (_door, service, dial) => {
+  withDoor(async (door, service, dial) => {
     const client = dial();
     await client.hello(1024);
     const scanAll = (id: number, credit: number, maxBytes = 1000) =>
@@ -122,7 +124,7 @@ test('a page or an event that the client cannot take ends its stream; a single p
     client.send(OPCODE.PING, 8);
     await client.next(8);
     client.socket.destroy();
-    await socketTurns(5);
+    await until(() => door.connections() === 0);
     release();
     service.before = () => {};
     const other = dial();

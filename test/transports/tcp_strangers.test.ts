@@ -8,8 +8,11 @@ import { KvError } from '../../src/errors.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { encodeHello, encodeRefusal, encodeWelcome } from '../../transports/peer_handshake.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { assertStillServes, framed, RawClient, scenariosOf } from './tcp_lab.ts';
+
+useVirtualTime({ paced: true });
 
 const scenario = scenariosOf(test);
 
@@ -154,9 +157,9 @@ scenario('a handshake that drips in or never comes is cut off, on both ends', as
   const dripping = lab.rawClient(node.address);
   const hello = framed(encodeHello(77n, 5, 1));
   let at = 0;
-  const drip = setInterval(() => dripping.socket.write(hello.subarray(at, ++at)), 20);
+  const drip = testPorts.timers.every(20, () => dripping.socket.write(hello.subarray(at, ++at)));
   await until(() => silent.closed && dripping.closed, 'both are closed');
-  clearInterval(drip);
+  drip.cancel();
   assert.ok(at < hello.length);
   const { address } = await lab.server(() => {});
   node.transport.setPeer(3, address);

@@ -4,9 +4,9 @@ import { Http2Connection, type Http2Options } from '../../../src/api/http2/conne
 import type { RequestHead } from '../../../src/api/http2/request_head.ts';
 import type { Http2Stream } from '../../../src/api/http2/stream.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
-import { realPorts } from '../../../src/real_ports.ts';
 import type { ByteStream } from '../../../src/streams/byte_stream.ts';
 import { listenTcp } from '../../../src/streams/net_streams.ts';
+import { testPorts } from '../../virtual_time.ts';
 
 export interface TestRequest {
   readonly stream: Http2Stream;
@@ -52,7 +52,7 @@ export function respond(stream: Http2Stream, body: Uint8Array | undefined): void
 }
 
 export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Server> {
-  const ports = realPorts();
+  const ports = testPorts;
   const answers = new ResponseBudget({ limitBytes: 64 * 1024 * 1024, ports });
   const connections = new Set<Http2Connection>();
   const requests: TestRequest[] = [];

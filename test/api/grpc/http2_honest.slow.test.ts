@@ -4,7 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
-import { sleep } from '../../waiting.ts';
+import { blockFor, useVirtualTime } from '../../virtual_time.ts';
+import { until } from '../../waiting.ts';
 import {
   type H2Server,
   literalBlock,
@@ -15,6 +16,8 @@ import {
   startH2Server,
   u32,
 } from './h2_server.ts';
+
+useVirtualTime({ paced: true });
 
 const HEADERS = 1;
 const RST = 3;
@@ -89,8 +92,8 @@ test('deadlines that all requests pass', async () => {
   for (let round = 0; round < 4; round++) {
     const ids = Array.from({ length: 3_000 }, (_, i) => 2 * (round * 3_000 + i) + 1);
     client.send(...ids.map((id) => rawFrame(HEADERS, END, id, block)));
-    while (server.requests.length < (round + 1) * 3_000) await sleep(5);
-    await sleep(60);
+    await until(() => server.requests.length >= (round + 1) * 3_000);
+    blockFor(60);
     client.send(...ids.map((id) => rawFrame(RST, 0, id, u32(CANCEL))));
   }
   client.send(rawFrame(PING, 0, 0, Buffer.alloc(8)));
