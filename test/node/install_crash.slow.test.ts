@@ -10,9 +10,12 @@ import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { timeBudgetMs } from '../budget.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -42,6 +45,8 @@ async function writeUntilTruncated(lab: ClusterLab, leader: LabNode, round: numb
   await until(
     async () => {
       for (let i = 0; i < 5; i++) await leader.store.put(`k/${i}`, `${round}/${i}`.padEnd(60 * KIB, '.'));
+      // Housekeeping truncates the log on a timer. Let one round run before the next writes.
+      await sleep(50);
       return Math.min(...(await segments())) > newest + 1;
     },
     'the log to be cut',

@@ -5,9 +5,12 @@
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -34,6 +37,8 @@ test('a command of the maximum size is replicated, survives a crash, and the lar
     await until(
       async () => {
         await leader.store.batch(batch, { timeoutMs: 20_000 });
+        // Housekeeping truncates the log on a timer. Let one round run before the next 16 MiB.
+        await sleep(100);
         return (await first()) !== start;
       },
       'the log to be cut',
