@@ -8,11 +8,16 @@ import { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
+/** Timers truncate the log and compact history. A writer that takes no virtual time would outrun them. */
+const WRITE_BYTES_PER_MS = 32 * KIB;
 
 /** Returns a disk whose operations, except reads, block between `stick` and `release`. */
 function stallableDisk(): { disk: MemoryDisk; stick(): void; release(): void } {
@@ -135,7 +140,10 @@ test('a follower that takes nothing does not make the leader grow: not by its qu
     const value = new Uint8Array(256 * KIB).fill(7);
     const memory = (): number => process.memoryUsage().arrayBuffers + process.memoryUsage().external;
     const before = memory();
-    for (let i = 0; i < 1_200; i++) await leader.store.put(`k${i % 4}`, value);
+    for (let i = 0; i < 1_200; i++) {
+      await leader.store.put(`k${i % 4}`, value);
+      await sleep(value.length / WRITE_BYTES_PER_MS);
+    }
     const grown = memory() - before;
     // The disks are in memory, so untruncated log data counts too. Two logs may temporarily retain all of it
     // for the follower, but the send queue must not hold another copy.
