@@ -22,8 +22,9 @@ let anonymous: Etcdctl;
 let root: Etcdctl;
 let joe: Etcdctl;
 
+/** etcdctl logs in within its dial timeout. The default of 2 s is short for four password hashes at once. */
 const etcdctlAs = (flags: readonly string[], endpoints = [...cluster.endpoints]): Etcdctl =>
-  new Etcdctl(binaries!.etcdctl, endpoints, [...flags, '--command-timeout', '25s']);
+  new Etcdctl(binaries!.etcdctl, endpoints, [...flags, '--command-timeout', '25s', '--dial-timeout', '8s']);
 const keepAlives = ({ out }: EtcdctlProcess): number => out().match(/keepalived/g)?.length ?? 0;
 
 if (binaries !== undefined) {
