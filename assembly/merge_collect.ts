@@ -148,7 +148,7 @@ function stageRecord(descriptor: u32, keysOnly: bool): u32 {
   return DONE;
 }
 
-/** Adds the record that `stageRecord` last copied to the page. */
+/** Adds the staged record to the page. */
 function commitRecord(): void {
   const placed = list + count * DESCRIPTOR_BYTES;
   const length = keyLengthOf(placed) + valueLengthOf(placed);

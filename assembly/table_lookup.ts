@@ -81,7 +81,8 @@ function findEntry(table: u32, key: u32, keyLength: u32): u32 {
   if (low == count) return 0;
   if (load<u64>(prefixes + (low << 3)) == prefix) {
     const first = entries + low * ENTRY_BYTES;
-    // The prefixes cover both keys, so they are equal. This saves a cache miss on the separator.
+    // The key equals the separator if both end within the prefix and have the same length.
+    // Returning here saves a cache miss on the separator.
     if (load<u32>(first, 4) == keyLength && keyLength <= load<u32>(table, 40) + 8) return first;
     // The eight-byte prefixes tie, so compare the full separators.
     const keys = load<u32>(table, 32);

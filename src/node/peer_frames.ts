@@ -6,6 +6,7 @@ import { BoundedWarnings } from '../observability/bounded_warnings.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Tracer } from '../observability/tracing/tracer.ts';
 import type { Ports } from '../ports.ts';
+import { wasRemoved } from '../raft/configuration.ts';
 import {
   decodeIntroduction,
   encodeIntroduction,
@@ -86,9 +87,7 @@ export class PeerFrames {
     if (tracer !== undefined && !rpc.isTracing(peer)) rpc.probeTracing(peer);
   }
 
-  /** Ids are never reused, so an assigned id that is not in the configuration belongs to a removed member. */
   wasRemoved(peer: number): boolean {
-    const { members, lastId } = this.#options.applier.appliedConfiguration;
-    return peer <= lastId && !members.some((member) => member.id === peer);
+    return wasRemoved(this.#options.applier.appliedConfiguration, peer);
   }
 }

@@ -257,10 +257,16 @@ function isAscending(ids: readonly NodeId[]): boolean {
 }
 
 /**
- * A joining node replays old configurations, so IDs above `lastId` count as not added yet, not as removed.
+ * Returns true if the node was a member and is one no longer. IDs are sequential and never reused. A joining
+ * node replays old configurations, so IDs above `lastId` count as not added yet, not as removed.
  */
+export function wasRemoved(
+  { members, lastId }: Pick<Configuration, 'members' | 'lastId'>,
+  id: NodeId,
+): boolean {
+  return id <= lastId && !members.some((member) => member.id === id);
+}
+
 export function removedMembers(before: Configuration, after: Configuration): Configuration['members'] {
-  return before.members.filter(
-    ({ id }) => id <= after.lastId && !after.members.some((member) => member.id === id),
-  );
+  return before.members.filter(({ id }) => wasRemoved(after, id));
 }

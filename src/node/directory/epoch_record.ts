@@ -17,6 +17,7 @@
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
 import type { Random } from '../../ports.ts';
+import { wasRemoved } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { checksumOf, checksumSchema, rejectNewerFormat, writeChecksummedJson } from './checksummed_json.ts';
@@ -191,9 +192,7 @@ export class EpochRecord {
       await this.#writeChain;
       return true;
     }
-    const others = peers.filter(
-      (peer) => peer !== known && (peer.id > lastId || members.some((member) => member.id === peer.id)),
-    );
+    const others = peers.filter((peer) => peer !== known && !wasRemoved({ members, lastId }, peer.id));
     this.#document = { ...this.#document, peers: [...others, { id, number, mark }] };
     await this.#save();
     return true;

@@ -15,6 +15,7 @@ import type { Transport } from '../../../transports/transport.ts';
 import { KvError, messageOf } from '../../errors.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { Clock, Timers } from '../../ports.ts';
+import { wasRemoved } from '../../raft/configuration.ts';
 import {
   type Configuration,
   ENTRY_CONFIGURATION,
@@ -334,8 +335,7 @@ export class ReadyLoop {
     const { transport } = this.#options;
     const present = new Set<NodeId>();
     for (const id of this.#unlistedPeers) {
-      // Ids are sequential and never reused, so a non-member id up to `lastId` belongs to a removed member.
-      if (id > configuration.lastId || configuration.members.some((member) => member.id === id)) continue;
+      if (!wasRemoved(configuration, id)) continue;
       this.#unlistedPeers.delete(id);
       transport.removePeer(id);
     }
@@ -372,10 +372,8 @@ export class ReadyLoop {
   #removePeerLater(id: NodeId): void {
     const { timers, transport } = this.#options;
     timers.after(FORGET_PEER_MS, () => {
-      const { members, lastId } = this.#raft.status().configuration;
-      // While this node catches up, its configuration can be older than the peer, which may be the leader.
-      if (id > lastId) return;
-      if (this.#stopped || members.some((member) => member.id === id) || !this.#knownPeers.delete(id)) return;
+      const { configuration } = this.#raft.status();
+      if (this.#stopped || !wasRemoved(configuration, id) || !this.#knownPeers.delete(id)) return;
       transport.removePeer(id);
     });
   }

@@ -82,8 +82,8 @@ const NO_BYTES = new Uint8Array(0);
 
 export class MemtableMemory {
   /**
-   * Never read. It fixes the V8 hidden class that all record literals share, so that its fields accept any
-   * number. Without it, reading a record can miss the inline cache on every put, which costs a tenth more.
+   * No code reads this object. It makes V8 create the hidden class of record literals with untyped fields.
+   * Otherwise `KeyWriter.put` can miss its inline cache on every call.
    */
   static readonly recordShape: Readonly<Record<keyof StoredRecord, null>> = {
     key: null,

@@ -12,7 +12,7 @@
  */
 
 import { createHash } from 'node:crypto';
-import { KvError } from '../../errors.ts';
+import { corruptFile } from '../../errors.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
 import { readBytes } from './read_bytes.ts';
 import { BLOCK_HEADER_BYTES, decodeBlockHeader, FOOTER_BYTES } from './snapshot_format.ts';
@@ -68,34 +68,24 @@ async function contentBytes(file: DiskFile): Promise<number> {
   for (;;) {
     const header = await readBytes(file, at, BLOCK_HEADER_BYTES);
     if (header.length < BLOCK_HEADER_BYTES)
-      throw corruptSnapshotError(file, Math.min(at, total), 'the file ends without a footer');
+      throw corruptFile(file.path, Math.min(at, total), 'the file ends without a footer');
     const { payloadLength } = decodeBlockHeader(header);
     if (payloadLength === 0) break;
     at += BLOCK_HEADER_BYTES + payloadLength;
   }
-  if (at + FOOTER_BYTES > total) throw corruptSnapshotError(file, at, 'the file ends within its footer');
+  if (at + FOOTER_BYTES > total) throw corruptFile(file.path, at, 'the file ends within its footer');
   return at + FOOTER_BYTES;
 }
 
 async function checkTrailer(file: DiskFile, sizeBytes: number): Promise<void> {
   const total = file.sizeBytes();
   if (total !== sizeWithTrailer(sizeBytes))
-    throw corruptSnapshotError(
-      file,
-      sizeBytes,
-      `${total - sizeBytes} B follow the snapshot that are none of it`,
-    );
+    throw corruptFile(file.path, sizeBytes, `${total - sizeBytes} B follow the snapshot that are none of it`);
   const hash = createHash('sha256');
   const end = total - DIGEST_BYTES;
   for (let at = 0; at < end; at += READ_BYTES)
     hash.update(await readBytes(file, at, Math.min(READ_BYTES, end - at)));
   const found = await readBytes(file, end, DIGEST_BYTES);
   if (Buffer.compare(hash.digest(), found) !== 0)
-    throw corruptSnapshotError(file, end, 'the SHA-256 at the end is wrong');
-}
-
-function corruptSnapshotError(file: DiskFile, offset: number, problem: string): KvError {
-  return new KvError('CORRUPT', `${file.path}: damaged at offset ${offset}: ${problem}`, {
-    details: { file: file.path, offset, problem },
-  });
+    throw corruptFile(file.path, end, 'the SHA-256 at the end is wrong');
 }

@@ -240,19 +240,17 @@ class Picker {
   }
 
   /**
-   * Returns the flushes of a group that the compact revision has passed, or undefined if there are none.
+   * Returns the group's flushes that end at or below the compact revision, or undefined if there are none.
    * Rewriting newer ones would copy versions that expire soon. This postpones at most one flush's garbage.
    *
    * Returns the whole group once the compact revision has reached the newest flush, or if it may have passed
    * a tombstone in a newer flush, which can free any amount of space.
    */
   #withoutHistory(group: OverlapGroup): OverlapGroup | undefined {
-    const flushesOf = (tables: readonly PlacedTable[]): number[] =>
-      tables.map((table) => table.flushSequence);
     const retained = group.upper.filter(({ info }) => info.largestRevision > this.#compactRevision);
     const isReached = ({ info }: PlacedTable): boolean => info.smallestRevision <= this.#compactRevision;
     if (retained.every(isReached)) return group;
-    const firstRetained = Math.min(...flushesOf(retained));
+    const firstRetained = Math.min(...retained.map((table) => table.flushSequence));
     const spared = group.upper.filter((table) => table.flushSequence >= firstRetained);
     if (spared.some((table) => table.info.tombstoneCount > 0 && isReached(table))) return group;
     if (spared.length === group.upper.length) return undefined;

@@ -213,7 +213,7 @@ export class BlockCache {
   }
 }
 
-/** No two frames share a slot, because none is smaller than one. */
+/** No two frames share a slot, because every frame is at least as large as a slot. */
 function slotOf(frame: number): number {
   return frame >>> SLOT_SHIFT;
 }
