@@ -9,20 +9,14 @@
  */
 export function compareBytes(a: u32, aLength: u32, b: u32, bLength: u32): i32 {
   const shared = aLength < bLength ? aLength : bLength;
-  let at: u32 = 0;
-  for (; at + 8 <= shared; at += 8) {
-    const x = load<u64>(a + at);
-    const y = load<u64>(b + at);
-    if (x != y) return bswap<u64>(x) < bswap<u64>(y) ? -1 : 1;
+  for (let at: u32 = 0; at < shared; at += 8) {
+    const difference = load<u64>(a + at) ^ load<u64>(b + at);
+    if (difference == 0) continue;
+    // WebAssembly has no byte swap, so compare the first differing byte instead of the words.
+    const first = at + ((ctz<u64>(difference) as u32) >> 3);
+    if (first < shared) return (load<u8>(a + first) as i32) - (load<u8>(b + first) as i32);
   }
-  const rest = shared - at;
-  if (rest != 0) {
-    const shift = (64 - (rest << 3)) as u64;
-    const x = bswap<u64>(load<u64>(a + at)) >> shift;
-    const y = bswap<u64>(load<u64>(b + at)) >> shift;
-    if (x != y) return x < y ? -1 : 1;
-  }
-  return (aLength > bLength ? 1 : 0) - (aLength < bLength ? 1 : 0);
+  return (aLength - bLength) as i32;
 }
 
 export function equalBytes(a: u32, b: u32, length: u32): bool {

@@ -5,7 +5,7 @@
 // specified in docs/formats/memtable.md. Only the debug build checks trusted addresses.
 
 export * from './block_abi';
-export { foldCrc } from './crc_fold';
+export { crc32, prepareCrc } from './crc32';
 export * from './flush_abi';
 export * from './lookup_abi';
 export * from './merge_abi';

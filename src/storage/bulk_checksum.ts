@@ -35,11 +35,7 @@ function chooseChecksum(): Checksum {
 function createFoldingChecksum(): Checksum {
   const memory = createWasmMemory(WASM_PAGE_BYTES, WASM_PAGE_BYTES);
   const bytes = new Uint8Array(memory.buffer);
-  const folded = new BlockChecksum(
-    instantiateWasm(memory, 'release'),
-    memory.buffer,
-    CHUNK_AT - CHECKSUM_SCRATCH_BYTES,
-  );
+  const folded = new BlockChecksum(instantiateWasm(memory, 'release'), CHUNK_AT - CHECKSUM_SCRATCH_BYTES);
   return (data, seed) => {
     let crc = seed;
     for (let at = 0; at < data.length; at += CHUNK_BYTES) {

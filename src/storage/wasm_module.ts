@@ -148,7 +148,8 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
   reset(slotsLog2: number, seed: bigint, threads: number): number;
   setSlot(index: number): void;
   copyBytes(target: number, source: number, length: number): void;
-  foldCrc(source: number, length: number, scratch: number, seed: number): void;
+  prepareCrc(scratch: number): void;
+  crc32(source: number, length: number, scratch: number, seed: number): number;
   deferLinks(maxUnlinked: number): void;
   linkAll(): void;
   reserve(keyLength: number, valueLength: number): number;
@@ -220,7 +221,8 @@ const EXPORT_NAMES: readonly (keyof WasmExports)[] = [
   'reset',
   'setSlot',
   'copyBytes',
-  'foldCrc',
+  'prepareCrc',
+  'crc32',
   'deferLinks',
   'linkAll',
   'reserve',

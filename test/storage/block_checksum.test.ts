@@ -26,9 +26,9 @@ test('every length up to three chunks, at changing alignments, has the checksum 
 test('it writes only to its scratch, and reads nothing behind the message', () => {
   const { exports, bytes } = new MergeMemory();
   const scratchAt = 100_000;
-  const checksum = new BlockChecksum(exports, bytes.buffer, scratchAt);
   const expected = data.subarray(0, bytes.length);
   bytes.set(expected);
+  const checksum = new BlockChecksum(exports, scratchAt);
   for (const length of [1, 303, 304, 305, 4_399, 4_400, 4_401, 50_000])
     assert.is(checksum.of(bytes.length - length, length), crc32(expected.subarray(-length)));
   bytes.set(expected.subarray(scratchAt, scratchAt + CHECKSUM_SCRATCH_BYTES), scratchAt);

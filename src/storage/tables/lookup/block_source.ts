@@ -17,7 +17,13 @@ import { INDEX_ENTRY } from '../format/index_section.ts';
 import type { BlockCache } from './block_cache.ts';
 import type { OpenTable } from './open_table.ts';
 import type { ReadBudget } from './read_budget.ts';
-import { SCRATCH_BLOCK_BYTES, SCRATCH_FRAME, SCRATCH_STORED, type TableMemory } from './table_memory.ts';
+import {
+  SCRATCH_BLOCK_BYTES,
+  SCRATCH_CHECKSUM,
+  SCRATCH_FRAME,
+  SCRATCH_STORED,
+  type TableMemory,
+} from './table_memory.ts';
 
 const RAW_LENGTH_BYTES = 4;
 
@@ -39,7 +45,7 @@ export class BlockSource {
     this.#memory = memory;
     this.#scratch = scratch;
     this.#cache = cache;
-    this.#checksum = new BlockChecksum(memory.wasm, memory.u8.buffer, scratch + SCRATCH_FRAME);
+    this.#checksum = new BlockChecksum(memory.wasm, scratch + SCRATCH_CHECKSUM);
     this.#budget = budget;
   }
 

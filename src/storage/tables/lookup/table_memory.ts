@@ -18,6 +18,7 @@
  * - At least one page follows the arena, so eight-byte loads may run past its end.
  */
 import { KvError } from '../../../errors.ts';
+import { CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
 import { EpochReader, Epochs, epochWords } from '../../shared/epochs.ts';
 import {
   createWasmMemory,
@@ -58,7 +59,8 @@ export const SCRATCH_FRAME = 143360;
 export const SCRATCH_STORED = 225280;
 /** Capacity of each of the two block buffers. */
 export const SCRATCH_BLOCK_BYTES = 81920 - 64;
-export const SCRATCH_BYTES = 307200;
+export const SCRATCH_CHECKSUM = 307200;
+export const SCRATCH_BYTES = SCRATCH_CHECKSUM + CHECKSUM_SCRATCH_BYTES;
 
 /** One thread's typed array views and WebAssembly instance for the table memory. */
 export class TableViews {

@@ -28,6 +28,7 @@ import {
   FILL_RING_SLOTS,
   MAX_KEY_BYTES,
   SCRATCH_BLOCK_BYTES,
+  SCRATCH_CHECKSUM,
   SCRATCH_FILL_RING,
   SCRATCH_FRAME,
   SCRATCH_STORED,
@@ -62,11 +63,7 @@ export class TableReader {
     this.#slot = place;
     this.#views = new TableViews(place.memory, 'release');
     this.#scratch = new LookupScratch(this.#views, place.scratch);
-    this.#checksum = new BlockChecksum(
-      this.#views.wasm,
-      this.#views.u8.buffer,
-      place.scratch + SCRATCH_FRAME,
-    );
+    this.#checksum = new BlockChecksum(this.#views.wasm, place.scratch + SCRATCH_CHECKSUM);
     this.#epoch = this.#views.epochOf(place.reader);
   }
 

@@ -47,11 +47,7 @@ export class MergeMemory {
   constructor(build: WasmBuild = 'release') {
     this.memory = createWasmMemory(INITIAL_BYTES, MAX_BYTES);
     this.exports = instantiateWasm(this.memory, build);
-    this.checksum = new BlockChecksum(
-      this.exports,
-      this.memory.buffer,
-      FIRST_ADDRESS - CHECKSUM_SCRATCH_BYTES,
-    );
+    this.checksum = new BlockChecksum(this.exports, FIRST_ADDRESS - CHECKSUM_SCRATCH_BYTES);
     this.#refreshViews();
   }
 

@@ -120,7 +120,7 @@ export class BlockBuilder {
     this.#u32 = new Uint32Array(this.#buffer);
     this.#f64 = new Float64Array(this.#buffer);
     this.#i64 = new BigInt64Array(this.#buffer);
-    this.checksum = new BlockChecksum(wasm, this.#buffer, layout.checksum);
+    this.checksum = new BlockChecksum(wasm, layout.checksum);
     wasm.initBuilder(
       this.address,
       options.blockSizeBytes,
