@@ -1,5 +1,5 @@
-// CRC-32, as in zlib. SIMD exclusive-or folds a message to 304 bytes with the same checksum, and lookup tables
-// finish that tail eight bytes at a time.
+// CRC-32, as in zlib. SIMD exclusive-or folds a message to 304 bytes with the same checksum, and lookup
+// tables finish that tail eight bytes at a time.
 //
 // The CRC-32 polynomial divides x^300 + x^155 + x^117 + x^89 + 1 (Russell 2024, "Chorba"), also with bytes in
 // place of bits. So a byte can be removed by adding it to the bytes 145, 183, 211 and 300 places further on.

@@ -113,7 +113,7 @@ test('what is retired is reused only when every reader has moved on', () => {
   assert.is.not(a.scratch, b.scratch);
   const views = new TableViews(memory.memory, 'debug');
   const used = (): number =>
-    memory.arenaBytes - memory.freeBytes - 2 * Math.ceil(SCRATCH_BYTES / 4096) * 4096;
+    memory.arenaBytes - memory.freeBytes - 2 * Math.ceil(SCRATCH_BYTES / UNIT_BYTES) * UNIT_BYTES;
 
   const idle = memory.allocate(UNIT_BYTES);
   memory.retire(idle, UNIT_BYTES);
