@@ -6,9 +6,9 @@ import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { connect } from 'kvorum';
 import type { ConnectOptions } from '../src/client/connect.ts';
 import type { Store } from '../src/client/types/store_types.ts';
-import { connect } from '../src/index.ts';
 import { eventually, freePorts, rejectOnExit, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';
 

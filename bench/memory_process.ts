@@ -9,7 +9,7 @@
  * the peak RSS.
  */
 import { randomBytes } from 'node:crypto';
-import { open } from '../src/index.ts';
+import { open } from 'kvorum';
 
 const CALLERS = 64;
 const [directory, mode, keysText, valueText, amountText] = process.argv.slice(2);

@@ -9,7 +9,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { connect } from '../src/index.ts';
+import { connect } from 'kvorum';
 import { type KvorumCluster, startKvorum } from './kvorum_cluster.ts';
 import { LatencyHistogram } from './latency.ts';
 import { residentMb } from './processes.ts';

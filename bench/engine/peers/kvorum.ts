@@ -3,8 +3,8 @@
  * and the --tree option.
  */
 
+import { type ConfigInput, open } from 'kvorum';
 import { z } from 'zod';
-import { type ConfigInput, open } from '../../../src/index.ts';
 import type { Dataset } from '../data.ts';
 import {
   assertAbsent,

@@ -2,8 +2,9 @@
  * Multi-threaded adapter for Kvorum. Reader threads read shared memory directly and forward writes to the
  * thread that opened the store.
  */
+
+import { attachReader } from 'kvorum/readers';
 import { z } from 'zod';
-import { attachReader } from '../../../src/readers.ts';
 import type { ReaderHandle } from '../../../src/threads/mailbox.ts';
 import { MAX_THREADS, type ThreadedPeer } from './threaded_peer.ts';
 import { WRITE_WINDOW_SIZE, WriteWindow } from './write_window.ts';
@@ -15,7 +16,7 @@ const handleSchema = z.custom<ReaderHandle>(
 export const kvorumThreads: ThreadedPeer = {
   async openOwner(directory, data) {
     // Import lazily, so that workers load only `kvorum/readers`.
-    const { open } = await import('../../../src/index.ts');
+    const { open } = await import('kvorum');
     const { kvorumConfig } = await import('../peers/kvorum.ts');
     const store = await open({ path: directory, config: kvorumConfig('os'), readers: MAX_THREADS });
     return {
