@@ -42,13 +42,15 @@ for (const entry of ['main', 'data_program', 'full_program'])
     external: [
       ...common.external,
       'cli-progress',
-      'commander',
       'jsonc-parser',
       'yaml',
       './data_program.js',
       './full_program.js',
     ],
+    // commander is CommonJS and requires Node's modules.
+    banner: { js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);" },
     minifyWhitespace: true,
+    minifySyntax: true,
     outdir: 'build/esm/cli',
     format: 'esm',
     splitting: true,

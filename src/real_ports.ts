@@ -1,5 +1,4 @@
 /** The production implementation of `Ports`: the system clock, Node.js timers and real randomness. */
-import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Ports } from './ports.ts';
 
@@ -7,6 +6,9 @@ import type { Ports } from './ports.ts';
 const MAX_TIMER_MS = 2 ** 31 - 1;
 const resolvedPromise = Promise.resolve();
 const CLOCK: Ports['clock'] = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
+
+/** Loads node:crypto on first use, because a plain client never needs it. */
+const randomBytes = (count: number): Uint8Array => process.getBuiltinModule('node:crypto').randomBytes(count);
 
 export function realPorts(): Ports {
   return portsWith((timer) => timer);
@@ -35,6 +37,6 @@ function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): P
       soon: (run) => void resolvedPromise.then(run),
       afterIo: (run) => void setImmediate(run),
     },
-    random: { next: () => Math.random(), bytes: (count) => randomBytes(count) },
+    random: { next: () => Math.random(), bytes: randomBytes },
   };
 }
