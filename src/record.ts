@@ -54,6 +54,8 @@ export interface ScanPage {
   readonly records: StoredRecord[];
   /** True when records may remain beyond the last one of this page. */
   readonly more: boolean;
+  /** True if no record is a view of engine memory. Unset if that is unknown. */
+  readonly owned?: boolean | undefined;
 }
 
 /** All versions of keys in a range, in record order. Used by watch catch-up, flushes and snapshots. */

@@ -191,7 +191,8 @@ function ownedGet({ revision, record }: GetResponse): GetResponse {
 /** Shorter pages would leave most of a slab unused. */
 const MIN_RECORDS_FOR_SLAB = 32;
 
-function ownedScan({ revision, records, more }: ScanPageResponse): ScanPageResponse {
+function ownedScan({ revision, records, more, owned }: ScanPageResponse): ScanPageResponse {
+  if (owned === true) return { revision, records, more };
   const slab = records.length < MIN_RECORDS_FOR_SLAB ? undefined : new Slab(VALUE_SLAB_BYTES);
   return { revision, records: records.map((record) => ownedScanned(record, slab)), more };
 }

@@ -1,4 +1,4 @@
-/** Sizes the block cache from the available memory when no size is configured. */
+/** Sizes the caches from the available memory when no size is configured. */
 import { freemem, totalmem } from 'node:os';
 
 const MIB = 1024 * 1024;
@@ -30,4 +30,10 @@ export function automaticCache(memory: ProcessMemory): {
   const quarter = Math.floor(memory.limitBytes / 4);
   const blockCacheBytes = Math.min(quarter, MAX_CACHE_BYTES);
   return { blockCacheBytes, cacheMayGrow: () => memory.availableBytes() > blockCacheBytes };
+}
+
+/** Flushed memtables may take a quarter as much as the automatic block cache, while memory is not short. */
+export function mayRetainMemtables(memory: ProcessMemory, sizeBytes: number): boolean {
+  const { blockCacheBytes, cacheMayGrow } = automaticCache(memory);
+  return sizeBytes <= blockCacheBytes / 4 && cacheMayGrow();
 }

@@ -212,7 +212,7 @@ const cases = [
     write: writeRangeResponse,
     read: readRangeResponse,
   }),
-  define({
+  define<ReturnType<typeof readPage>>({
     name: 'page',
     values: fc.record({ revision: number, records: fc.array(record, { maxLength: 4 }), more: fc.boolean() }),
     write: writePage,

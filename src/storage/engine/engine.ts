@@ -36,12 +36,13 @@ import { NEWEST, NOT_LOADED, notLoaded, PreloadCache, RECORD_OVERHEAD_BYTES } fr
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, IndexRange, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
+import { MemtableRetention } from './memtable_retention.ts';
 import { SpaceGate } from './space_gate.ts';
 import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
 /** Number of bytes written between throttle updates. */
 const THROTTLE_UPDATE_BYTES = 128 * 1024;
-/** The retained memtable returns to the pool shortly before the active one is full. */
+/** A retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
 const ROW_SCAN_OPTIONS = {
   revision: NEWEST,
@@ -57,6 +58,8 @@ export interface StorageEngineOptions {
   readonly ports: Ports;
   /** Serves point reads from the newest flushed memtable. REQUIRES: the tree has `getNow`. Default false. */
   readonly retainsFlushed?: boolean;
+  /** Returns whether this many flushed memtables, at least two, may be retained. Default: never. */
+  readonly mayRetain?: (memtables: number) => boolean;
   /** The memtable pool. By default the engine creates its own. */
   readonly pool?: MemtablePool;
   /** State shared with reader threads. */
@@ -116,7 +119,8 @@ export class StorageEngine implements Engine {
         config.maxFrozenMemtables + 1,
         (memtable) => shared?.forget(memtable),
       );
-    this.#layers = new Layers(pool, ports.timers, shared);
+    const retention = new MemtableRetention(options.mayRetain ?? (() => false));
+    this.#layers = new Layers(pool, ports.timers, retention, shared);
     this.#active = this.#layers.active;
     this.#frozenIndex = tree.durable?.index ?? 0;
     this.#queue = new FlushQueue({
@@ -281,9 +285,10 @@ export class StorageEngine implements Engine {
     const merged = (): MaybePromise<ScanPage> => this.#scan(request, (round) => this.#tree.scan(round));
     if (this.#layers.overlaps(request)) return merged();
     // Fast path: no memtable overlaps the range, so a full page from the tree needs no merge.
+    const finish = (page: ScanPage): MaybePromise<ScanPage> =>
+      isFull(page, request) ? { records: page.records, more: page.more, owned: true } : merged();
     const page = this.#tree.scan(request);
-    if (page instanceof Promise) return page.then((later) => (isFull(later, request) ? later : merged()));
-    return isFull(page, request) ? page : merged();
+    return page instanceof Promise ? page.then(finish) : finish(page);
   }
 
   versions(request: VersionsRequest): MaybePromise<ScanPage> {
@@ -354,7 +359,7 @@ export class StorageEngine implements Engine {
   #updateThrottle(): void {
     this.#bytesSinceUpdate = 0;
     const { usedBytes, sizeBytes } = this.#active;
-    if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.dropRetained();
+    if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.prepareFreeze();
     const waiting = this.#layers.awaitingFlush.length;
     const own = memtablePressure(waiting, usedBytes / sizeBytes, this.#maxFrozenMemtables);
     const pressure = Math.max(own, this.#tree.pressure ?? 0, this.spaceGate.pressure);

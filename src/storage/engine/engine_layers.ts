@@ -1,8 +1,8 @@
 /**
  * An engine's memtables: the active one, which takes writes, and the frozen ones, which await a flush.
  *
- * The newest flushed memtable may be retained for point reads until its memory is needed again. It holds the
- * most recent writes, which are not in the block cache yet.
+ * The newest flushed memtables may be retained for point reads (memtable_retention.ts). They hold the most
+ * recent writes, which are not in the block cache yet. They leave oldest first, so no gap can hide a version.
  *
  * For any key, a newer memtable has higher revisions than an older one.
  *
@@ -16,6 +16,7 @@ import type { AppliedState, ScanRequest, StoredRecord } from '../../record.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import type { MemtablePool } from '../memtable/memtable_pool.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
+import type { MemtableRetention } from './memtable_retention.ts';
 
 /** A memtable with its flush state and reader count. */
 export class Layer {
@@ -44,12 +45,16 @@ export class Layers {
   #frozen: Layer[] = [];
   /** The active and frozen memtables. The array is replaced, never mutated. */
   #newestFirst: readonly Layer[];
-  #retained: Layer | undefined;
-  /** The search order for point reads: `#newestFirst`, then the retained memtable. */
+  /** Newest first. */
+  readonly #retained: Layer[] = [];
+  readonly #retention: MemtableRetention;
+  #isFreezePrepared = false;
+  /** The search order for point reads: `#newestFirst`, then the retained memtables. */
   #searchOrder: readonly Memtable[] = [];
 
   /** `shared` publishes the memtables to reader threads, if there are any. */
-  constructor(pool: MemtablePool, timers: Timers, shared?: SharedReads) {
+  constructor(pool: MemtablePool, timers: Timers, retention: MemtableRetention, shared?: SharedReads) {
+    this.#retention = retention;
     this.#pool = pool;
     this.#timers = timers;
     this.#shared = shared;
@@ -78,10 +83,15 @@ export class Layers {
   /** The newest version of a key at or below a revision, tombstones included. */
   find(key: Uint8Array, revision: number, copiesValue = false): StoredRecord | undefined {
     const memtables = this.#searchOrder;
+    const retention = this.#retention;
+    retention.lookups++;
     for (let i = 0; i < memtables.length; i++) {
       const record = memtables[i]!.at(key, revision, copiesValue);
-      if (record !== undefined) return record;
+      if (record === undefined) continue;
+      if (i > 0 && i === memtables.length - 1) retention.oldestHits++;
+      return record;
     }
+    retention.misses++;
     return undefined;
   }
 
@@ -116,31 +126,34 @@ export class Layers {
     this.#active.compactRevision = compactRevision;
     this.#frozen.push(this.#active);
     this.#active = next;
+    this.#isFreezePrepared = false;
     this.#rebuildList();
   }
 
-  /** Drops the frozen memtables that are flushed. With `retains`, the newest of them stays readable. */
+  /** Drops the frozen memtables that are flushed. With `retains`, the newest of them stay readable. */
   dropFlushed(retains: boolean): void {
-    const dropped = this.#frozen.filter((layer) => layer.flushed);
-    if (dropped.length === 0) return;
-    this.#frozen = this.#frozen.filter((layer) => !layer.flushed);
-    this.dropRetained();
-    if (retains && this.#frozen.length === 0) this.#retained = dropped.pop();
+    if (this.#frozen[0]?.flushed !== true) return;
+    while (this.#frozen[0]?.flushed) this.#retained.unshift(this.#frozen.shift()!);
+    this.#retainOnly(retains ? Math.max(0, this.#retention.target - this.#frozen.length) : 0);
+  }
+
+  /** Call when the active memtable is nearly full. Frees retained memory for the next one. */
+  prepareFreeze(): void {
+    if (this.#isFreezePrepared || this.#retained.length === 0) return;
+    this.#isFreezePrepared = true;
+    this.#retention.adjust(this.#retained.length);
+    this.#retainOnly(this.#retention.target - 1);
+  }
+
+  #retainOnly(count: number): void {
+    const dropped = this.#retained.splice(count);
     this.#rebuildList();
     for (const layer of dropped) this.#drop(layer);
   }
 
-  dropRetained(): void {
-    const retained = this.#retained;
-    if (retained === undefined) return;
-    this.#retained = undefined;
-    this.#publish();
-    this.#drop(retained);
-  }
-
   /** Drops all memtables and starts an empty active one. */
   replaceAll(): void {
-    this.dropRetained();
+    this.#retainOnly(0);
     const dropped = this.#newestFirst;
     this.#active = new Layer(this.#pool.acquire());
     this.#frozen = [];
@@ -168,7 +181,7 @@ export class Layers {
   }
 
   #publish(): void {
-    this.#searchOrder = this.#newestFirst.concat(this.#retained ?? []).map((layer) => layer.memtable);
+    this.#searchOrder = this.#newestFirst.concat(this.#retained).map((layer) => layer.memtable);
     this.#shared?.publishList(this.#searchOrder);
   }
 

@@ -30,11 +30,13 @@ import type { Layer, Layers } from './engine_layers.ts';
 /** Maximum records requested from each source per round. */
 const ROUND_RECORDS = 1024;
 
+type MergedPage = { -readonly [Field in keyof ScanPage]: ScanPage[Field] };
+
 /** The merge state of one request across rounds. */
 interface PageMerge<Request> {
   /** The request sent to every source in the current round. */
   readonly round: Request;
-  readonly page: { records: StoredRecord[]; more: boolean };
+  readonly page: MergedPage;
   /** Narrows the round's request for the memtables to the range that the tree's page covers. */
   roundWithin(treePage: ScanPage): Request;
   /** Merges one page per source, newest source first. Returns true when the result is complete. */
@@ -43,7 +45,7 @@ interface PageMerge<Request> {
 
 /** Enforces the record and byte limits for scan pages and version pages. */
 class PageLimits {
-  readonly page: { records: StoredRecord[]; more: boolean } = { records: [], more: false };
+  readonly page: MergedPage = { records: [], more: false, owned: true };
   readonly #limit: number;
   readonly #maxBytes: number;
   #bytes = 0;
@@ -98,7 +100,7 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     const cursors = pages.filter(({ records }) => records.length > 0).map((page) => pageCursor(page.records));
     const only = cursors.length === 1 ? cursors[0] : undefined;
     for (;;) {
-      const record = only === undefined ? nextByKey(cursors, reverse) : only.records.at(only.at++);
+      const record = only === undefined ? nextByKey(cursors, reverse) : only.records[only.at++];
       if (record === undefined) break;
       if (cursors.length > 1 && bound !== undefined && sign * compareKeys(record.key, bound.key) > 0) break;
       if ((record.flags & FLAG_TOMBSTONE) !== 0 && tombstones !== true) continue;
@@ -192,6 +194,7 @@ function runRound<Request>(
   const pages: ScanPage[] = [];
   const round = merge.roundWithin(treePage);
   for (const layer of list) if (layer.memtable.recordCount > 0) pages.push(readLayer(layer, round));
+  if (pages.some(({ records }) => records.length > 0)) merge.page.owned = false;
   pages.push(treePage);
   return merge.mergeRound(pages);
 }

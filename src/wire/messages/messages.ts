@@ -52,6 +52,8 @@ export interface ScanPageResponse {
   readonly revision: number;
   readonly records: readonly StoredRecord[];
   readonly more: boolean;
+  /** As in `ScanPage`. Not sent over the wire. */
+  readonly owned?: boolean | undefined;
 }
 /** A range read with all the options of etcd's Range request. */
 export interface RangeRequest extends ReadOptions, RangeSelection {

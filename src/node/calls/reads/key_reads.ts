@@ -256,10 +256,10 @@ export class KeyReads {
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
     // Pin the revision only if the client may request another page.
     if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
-    const answer = ({ records, more }: ScanPage): MaybePromise<ScanPageResponse> =>
+    const answer = ({ records, more, owned }: ScanPage): MaybePromise<ScanPageResponse> =>
       !isRetry && records.some((record) => this.#needsExpiry(request, record))
         ? this.#expireThenRead(() => this.#scan(request, options, true))
-        : { revision, records, more };
+        : { revision, records, more, owned };
     return page instanceof Promise ? page.then(answer) : answer(page);
   }
 }
