@@ -19,14 +19,7 @@ export type TimedKind = 'reads' | 'writes';
 const QUANTILES = [0.5, 0.99] as const;
 export type Quantile = (typeof QUANTILES)[number];
 
-const KINDS: ReadonlyMap<string, TimedKind> = new Map([
-  ['write', 'writes'],
-  ['get', 'reads'],
-  ['scan', 'reads'],
-  ['range', 'reads'],
-  ['rangePage', 'reads'],
-]);
-
+const READS: readonly string[] = ['get', 'scan', 'range', 'rangePage'];
 const WINDOW_MS = 10_000;
 /**
  * Each bucket is about 20% wider than the previous one. The first ends at 10 µs, and the last collects calls
@@ -59,15 +52,18 @@ export class CallActivity implements Middleware {
     this.#latencies = { reads: new LatencyWindow(clock), writes: new LatencyWindow(clock) };
   }
 
-  end({ operation }: ServiceCall, tookMs: number, error: unknown): void {
+  end({ operation, startedMs }: ServiceCall, tookMs: number, error: unknown): void {
     if (error !== undefined) {
       this.#counts.failures++;
       return;
     }
-    const kind = KINDS.get(operation);
-    if (kind === undefined) return;
-    this.#counts[kind]++;
-    this.#latencies[kind].add(tookMs);
+    if (operation === 'write') {
+      this.#counts.writes++;
+      this.#latencies.writes.add(tookMs, startedMs + tookMs);
+    } else if (READS.includes(operation)) {
+      this.#counts.reads++;
+      this.#latencies.reads.add(tookMs, startedMs + tookMs);
+    }
   }
 
   /** Wraps the service to count delivered watch events. */
@@ -111,8 +107,8 @@ class LatencyWindow {
     this.#clock = clock;
   }
 
-  add(tookMs: number): void {
-    this.#rotate();
+  add(tookMs: number, nowMs: number): void {
+    this.#rotate(nowMs);
     const bucket = Math.ceil(BUCKETS_PER_DOUBLING * Math.log2(tookMs / FIRST_BUCKET_MS));
     const at = Math.max(0, Math.min(BUCKETS - 1, bucket));
     this.#current[at] = this.#current[at]! + 1;
@@ -120,7 +116,7 @@ class LatencyWindow {
 
   /** Returns the upper bound of the bucket that contains the quantile, or undefined without samples. */
   quantile(share: Quantile): number | undefined {
-    this.#rotate();
+    this.#rotate(this.#clock.monotonicMs());
     let total = 0;
     for (let at = 0; at < BUCKETS; at++) total += this.#current[at]! + this.#previous[at]!;
     if (total === 0) return undefined;
@@ -132,8 +128,7 @@ class LatencyWindow {
     return Math.round(FIRST_BUCKET_MS * 2 ** (at / BUCKETS_PER_DOUBLING) * 1_000) / 1_000;
   }
 
-  #rotate(): void {
-    const nowMs = this.#clock.monotonicMs();
+  #rotate(nowMs: number): void {
     const ageMs = nowMs - this.#sinceMs;
     if (ageMs < WINDOW_MS) return;
     [this.#current, this.#previous] = [this.#previous, this.#current];

@@ -141,47 +141,56 @@ export function withMiddleware(service: Service, clock: Clock, middleware: reado
   };
 }
 
-/** The `ServiceCall` passed to middleware. Most properties are computed lazily. */
-class Call<Args extends readonly unknown[]> implements ServiceCall {
+/** The `ServiceCall` passed to middleware. */
+class Call implements ServiceCall {
   readonly operation: string;
   readonly startedMs: number;
   span: Span | undefined;
   command: Command | undefined;
-  readonly #args: Args;
-  readonly #optionsOf: CallOptionsOf<Args>;
+  readonly #request: unknown;
+  readonly #options: CallOptions | undefined;
 
-  constructor(operation: string, args: Args, optionsOf: CallOptionsOf<Args>, startedMs: number) {
+  constructor(operation: string, request: unknown, options: CallOptions | undefined, startedMs: number) {
     this.operation = operation;
-    this.#args = args;
-    this.#optionsOf = optionsOf;
+    this.#request = request;
+    this.#options = options;
     this.startedMs = startedMs;
   }
+
   get identity(): Identity | undefined {
-    return this.#optionsOf(...this.#args)?.identity;
+    return this.#options?.identity;
   }
+
   get caller(): Caller | undefined {
-    return this.#optionsOf(...this.#args)?.caller;
+    return this.#options?.caller;
   }
+
   get context(): RequestContext | undefined {
-    return this.#optionsOf(...this.#args)?.request;
+    return this.#options?.request;
   }
+
   get stages(): WriteStages | undefined {
-    const stages = this.#optionsOf(...this.#args)?.stages;
+    const stages = this.#options?.stages;
     // Ignore stages left by an earlier call that used the same options object.
     return stages !== undefined && stages.queuedMs >= this.startedMs ? stages : undefined;
   }
+
   get request(): unknown {
-    return this.#args[0];
+    return this.#request;
   }
 }
 
 class Pipeline {
   readonly #clock: Clock;
-  readonly #middleware: readonly Middleware[];
+  /** Bound in advance, because V8 looks methods up slowly at a call that sees many classes. */
+  readonly #middleware: readonly { begin: Middleware['begin']; end: Middleware['end'] }[];
 
   constructor(clock: Clock, middleware: readonly Middleware[]) {
     this.#clock = clock;
-    this.#middleware = middleware;
+    this.#middleware = middleware.map((hook) => ({
+      begin: hook.begin?.bind(hook),
+      end: hook.end?.bind(hook),
+    }));
   }
 
   run<Args extends readonly unknown[], Answer>(
@@ -191,7 +200,7 @@ class Pipeline {
     optionsOf: CallOptionsOf<Args>,
     command?: Command,
   ): Answer {
-    const intercepted = new Call(operation, args, optionsOf, this.#clock.monotonicMs());
+    const intercepted = new Call(operation, args[0], optionsOf(...args), this.#clock.monotonicMs());
     intercepted.command = command;
     let begunCount = 0;
     let answer: Answer;

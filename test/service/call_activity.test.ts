@@ -10,7 +10,7 @@ function createActivity() {
   const time = { nowMs: 50_000 };
   const activity = new CallActivity({ monotonicMs: () => time.nowMs, wallMs: () => 0 });
   const call = (operation: string, tookMs: number, error?: unknown): void =>
-    activity.end({ operation } as ServiceCall, tookMs, error);
+    activity.end({ operation, startedMs: time.nowMs - tookMs } as ServiceCall, tookMs, error);
   const status = (): NodeStatus => ({ metrics: activity.metrics() }) as unknown as NodeStatus;
   return { activity, call, status, time };
 }

@@ -14,7 +14,7 @@ const MIN_ZERO_COPY_BYTES = 256 * 1024;
 const MAX_VARINT_BYTES = 10;
 /** Up to this length, a byte loop is faster than `buffer.set`. */
 const MAX_LOOP_COPY_BYTES = 24;
-const MASK_64 = (1n << 64n) - 1n;
+const halves = new DataView(new ArrayBuffer(8));
 
 export class ByteOutput {
   /** Holds the written bytes in `[0, length)`. Growing replaces the buffer. */
@@ -90,12 +90,16 @@ export class ByteOutput {
   /** Writes an int64 or uint64 as a varint. */
   bigVarint(value: bigint): void {
     this.ensure(MAX_VARINT_BYTES);
-    let rest = value & MASK_64;
-    while (rest >= 0x80n) {
-      this.buffer[this.length++] = Number(rest & 0x7fn) | 0x80;
-      rest >>= 7n;
+    // Two halves of 32 bits, because every bigint operation allocates.
+    halves.setBigUint64(0, value);
+    let high = halves.getUint32(0);
+    let low = halves.getUint32(4);
+    while (high !== 0 || low >= 0x80) {
+      this.buffer[this.length++] = low | 0x80;
+      low = ((low >>> 7) | (high << 25)) >>> 0;
+      high >>>= 7;
     }
-    this.buffer[this.length++] = Number(rest);
+    this.buffer[this.length++] = low;
   }
 
   /** Writes a UTF-8 string, prefixed with its byte length as a varint. */

@@ -139,6 +139,17 @@ export class ReadyLoop {
     return true;
   }
 
+  /** Returns a fast-path write's result. At the turn limit, returns it only after pending I/O. */
+  endTurn<T>(result: T): T | Promise<T> {
+    if (this.#turns < TURNS_BETWEEN_IO) return result;
+    return new Promise((resolve) =>
+      this.#options.timers.afterIo(() => {
+        this.#turns = 0;
+        resolve(result);
+      }),
+    );
+  }
+
   /** Returns true if the next read should yield to I/O first. Otherwise counts the read. */
   shouldYield(): boolean {
     if (this.#reads >= READS_BETWEEN_IO && this.#options.batching === 'turn') return true;

@@ -8,8 +8,8 @@
  * - An entry is logged with the configured durability, then committed, then applied. The `fsync` mode cannot
  *   complete synchronously and never uses this path.
  * - Nothing is applied after a failed log write.
- * - A write that may have to wait takes the normal path. So does an occasional other write, so that a caller
- *   awaiting writes in a loop cannot starve timers and I/O.
+ * - A write that may have to wait takes the normal path.
+ * - An occasional result waits for I/O, so that a caller awaiting writes in a loop cannot starve timers.
  */
 import type { Command, CommandResult, PutOp, WriteCommand } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
@@ -172,13 +172,13 @@ export class SingleNodeWriter {
     limits: StateMachineLimits | undefined,
     timeoutMs: number,
   ): MaybePromise<CommandResult> {
-    const { applier, proposals, waiters, clock } = this.#options;
+    const { applier, proposals, waiters, clock, readyLoop } = this.#options;
     const result = applier.applySync(entry, command, timeMs, limits);
     if (result === undefined) {
       const { index, term, data } = entry;
       return proposals.resultOf(index, term, data.length, clock.monotonicMs() + timeoutMs);
     }
     waiters.check();
-    return result;
+    return readyLoop.endTurn(result);
   }
 }

@@ -126,8 +126,10 @@ interface Login {
 }
 
 /** Returns undefined if the call is not a login or its remote address is unknown. */
-function loginOf({ operation, request, caller }: ServiceCall): Login | undefined {
-  if (operation !== LOGIN || typeof request !== 'string' || caller?.address === undefined) return undefined;
+function loginOf(call: ServiceCall): Login | undefined {
+  if (call.operation !== LOGIN) return undefined;
+  const { request, caller } = call;
+  if (typeof request !== 'string' || caller?.address === undefined) return undefined;
   const address = addressLimitKey(caller.address);
   const name = request.length > MAX_NAME_LENGTH ? '' : request;
   // Copy the string: a V8 substring retains its parent string, which may contain the password.

@@ -64,7 +64,7 @@ export const SLOT_BYTES = 68 * 1024;
 
 const SLACK = 64;
 /** Up to this length, a byte loop is faster than `set()`. */
-const SHORT_COPY_BYTES = 16;
+const SHORT_COPY_BYTES = 32;
 /** From this value size on, a word-wise copy is worth the alignment padding. */
 const MIN_ALIGNED_COPY_BYTES = 64;
 

@@ -124,7 +124,10 @@ export class ByteReader {
   /** Reads a varint. Rejects overlong encodings and unsafe integers. */
   varint(): number {
     const first = this.u8();
-    if (first < 0x80) return first;
+    return first < 0x80 ? first : this.longVarint(first);
+  }
+
+  private longVarint(first: number): number {
     let value = first & 0x7f;
     let scale = 128;
     for (let size = 2; size <= MAX_VARINT_BYTES; size++) {
@@ -311,6 +314,7 @@ export class ByteWriter {
 
   /** REQUIRES: a safe integer >= 0. */
   varint(value: number): this {
+    if ((value & 0x7f) === value) return this.u8(value);
     checkSafe(value);
     const at = this.grow(MAX_VARINT_BYTES);
     this.length = putVarint(this.buffer, at, value);
@@ -400,13 +404,15 @@ export class ByteWriter {
   private grow(size: number): number {
     const at = this.length;
     const needed = at + size;
-    if (needed > this.buffer.length) {
-      const larger = Buffer.allocUnsafe(Math.max(needed, this.buffer.length * 2, this.nextCapacity));
-      this.buffer.copy(larger, 0, 0, at);
-      this.buffer = larger;
-    }
+    if (needed > this.buffer.length) this.reallocate(needed);
     this.length = needed;
     return at;
+  }
+
+  private reallocate(needed: number): void {
+    const larger = Buffer.allocUnsafe(Math.max(needed, this.buffer.length * 2, this.nextCapacity));
+    this.buffer.copy(larger, 0, 0, this.length);
+    this.buffer = larger;
   }
 }
 

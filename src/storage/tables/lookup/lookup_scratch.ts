@@ -26,7 +26,7 @@ const TABLE = 76;
 const ENTRY = 80;
 const HITS = 104;
 /** Up to this length, a loop is faster than a built-in copy. */
-const SHORT_COPY_BYTES = 16;
+const SHORT_COPY_BYTES = 32;
 /** Offset of a buffer that can be reused once a lookup has ended. */
 const KEY_BUFFER = 73728;
 

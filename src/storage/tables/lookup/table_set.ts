@@ -163,7 +163,7 @@ export class TableSet {
   mayContain(key: Uint8Array): boolean {
     const { length } = key;
     if (this.#closed) throw closedError();
-    if (length > MAX_KEY_BYTES) return false;
+    if (length > MAX_KEY_BYTES || this.#tables.size === 0) return false;
     this.#scratch.stage(key);
     return this.#scratch.mayHold(this.#current.address, length);
   }
@@ -176,7 +176,7 @@ export class TableSet {
   get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
     const { length } = key;
     if (this.#closed) throw closedError();
-    if (length > MAX_KEY_BYTES) return undefined;
+    if (length > MAX_KEY_BYTES || this.#tables.size === 0) return undefined;
     const scratch = this.#scratch;
     scratch.stage(key);
     const status = scratch.lookup(this.#current.address, length, revision);
@@ -188,7 +188,7 @@ export class TableSet {
   getNow(key: Uint8Array, revision: number): StoredRecord | undefined {
     const { length } = key;
     if (this.#closed) throw closedError();
-    if (length > MAX_KEY_BYTES) return undefined;
+    if (length > MAX_KEY_BYTES || this.#tables.size === 0) return undefined;
     const scratch = this.#scratch;
     scratch.stage(key);
     let status = scratch.lookup(this.#current.address, length, revision);
