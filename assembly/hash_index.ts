@@ -1,10 +1,15 @@
 // The hash index from a key to its node: open addressing with linear probing.
 //
-//   table   +0 u32 shift (32 - log2 of the slots)   +4 u32 slots   +8 slot 0, slot 1, ...
+//   table   +0 u32 shift (32 - log2 of the slots)   +4 u32 slots   +8 slot 0, slot 1, ...   then the filter
 //   slot    u64: low half the hash fragment, high half the node; 0 is empty
+//   filter  one u64 for every 16 slots, in which each key sets two bits
+//
+// A read searches several memtables, and most lack its key. The filter is small enough to stay in the
+// processor's cache, so it rules those out without a miss on the slots.
 //
 // Invariants:
 // - A key is in the run of occupied slots that starts at (fragment >>> shift). Keys are never removed.
+// - A key's filter bits are set before its slot is published.
 // - One atomic store publishes a slot, or the address of a larger table. A reader sees the old or the new
 //   state, and both are valid.
 //
@@ -22,15 +27,26 @@ const MAX_LOG2: u32 = 26;
 /** REQUIRES: ensureCapacity(tableBytes(log2)). */
 function createTable(log2: u32): u32 {
   const slots: u32 = 1 << log2;
-  const table = allocate(SLOTS + (slots << 3));
-  memory.fill(table + SLOTS, 0, slots << 3);
+  const table = allocate(tableBytes(log2));
+  memory.fill(table, 0, tableBytes(log2));
   store<u32>(table, 32 - log2);
   store<u32>(table, slots, 4);
   return table;
 }
 
 export function tableBytes(log2: u32): u32 {
-  return SLOTS + (((1 as u32) << log2) << 3);
+  const slots: u32 = 1 << log2;
+  return SLOTS + (slots << 3) + (((slots + 15) >> 4) << 3);
+}
+
+function filterWord(table: u32, fragment: u32): u32 {
+  const home = fragment >> load<u32>(table);
+  return table + SLOTS + ((load<u32>(table, 4) + (home >> 4)) << 3);
+}
+
+/** Uses the low bits of the fragment, because the top bits select the word. */
+function filterBits(fragment: u32): u64 {
+  return ((1 as u64) << (fragment as u64)) | ((1 as u64) << ((fragment >> 6) as u64));
 }
 
 /** REQUIRES: 1 <= log2 <= 26, and the arena has space for the table. */
@@ -42,6 +58,7 @@ export function resetIndex(log2: u32): void {
 /** Returns the node of a key, or 0 if there is none. */
 export function findNode(key: u32, length: u32, fragment: u32): u32 {
   const table = atomic.load<u32>(HASH_TABLE);
+  if ((filterBits(fragment) & ~load<u64>(filterWord(table, fragment))) != 0) return 0;
   const mask = load<u32>(table, 4) - 1;
   let at = fragment >> load<u32>(table);
   while (true) {
@@ -56,6 +73,8 @@ export function findNode(key: u32, length: u32, fragment: u32): u32 {
 }
 
 function insertSlot(table: u32, fragment: u32, slot: u64): void {
+  const word = filterWord(table, fragment);
+  store<u64>(word, load<u64>(word) | filterBits(fragment));
   const mask = load<u32>(table, 4) - 1;
   let at = fragment >> load<u32>(table);
   while (load<u64>(table + SLOTS + (at << 3)) != 0) at = (at + 1) & mask;
@@ -72,7 +91,7 @@ export function addToIndex(node: u32, fragment: u32): void {
 
 /**
  * Doubles the table at a load factor of 5/8. If memory is short, the table keeps its size and probe runs get
- * longer. It cannot fill up: a key takes at least 68 bytes, so a memory that lacks 16 more bytes per slot
+ * longer. It cannot fill up: a key takes at least 68 bytes, so a memory that lacks 17 more bytes per slot
  * runs out before the load factor reaches 14/16.
  */
 export function growIndexIfFull(keyCount: u32): void {
