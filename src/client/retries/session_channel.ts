@@ -7,7 +7,7 @@
 import { KvError } from '../../errors.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
 import type { Ports } from '../../ports.ts';
-import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import { encodeCommand, encodePut } from '../../wire/commands/command_codec.ts';
 import { hasEmptyWriteId, withWriteId } from '../../wire/commands/write_id_stamp.ts';
 import { cancelled, waitUntil } from '../requests/deadline.ts';
 import { unexpectedResult } from '../requests/unexpected_result.ts';
@@ -37,6 +37,7 @@ export function withSessions(channel: Channel, options: SessionOptions): Channel
     leases: channel.leases,
     maintenance: channel.maintenance,
     write: (command, call) => writer.write(command, call),
+    putAtOnce: (key, value, ttlMs, call) => writer.put(key, value, ttlMs, call),
     get: (request, call) => channel.get(request, call),
     scan: (request, call) => channel.scan(request, call),
     range: (request, call) => channel.range(request, call),
@@ -66,10 +67,20 @@ class SessionWriter {
     if (!hasEmptyWriteId(command)) return this.#channel.write(command, options);
     const id = this.#session.tryBegin();
     if (id === undefined) return this.#writeWhenReady(command, options);
-    return this.#attempt(id, command, options).catch((error: unknown) => {
-      if (!expiredBeforeApply(error)) throw error;
-      return this.#writeWhenReady(command, options);
-    });
+    return this.#attempt(id, withWriteId(command, id), options, true);
+  }
+
+  /** Encodes a put with its id, which saves `write` a copy. Returns undefined if no id is free. */
+  put(
+    key: Uint8Array | string,
+    value: Uint8Array | string,
+    ttlMs: number,
+    options: ChannelOptions,
+  ): Promise<CommandResult> | undefined {
+    const id = this.#session.tryBegin();
+    if (id === undefined) return undefined;
+    const command = encodePut(key, value, ttlMs, id.session, id.sequence, id.acknowledgedBelow);
+    return this.#attempt(id, command, options, true);
   }
 
   async close(): Promise<void> {
@@ -93,15 +104,22 @@ class SessionWriter {
     return result.session;
   }
 
-  async #attempt(id: WriteId, command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
+  /** Sends a command that carries `id`. With `renews`, sends it again in a new session if that is safe. */
+  async #attempt(
+    id: WriteId,
+    command: Uint8Array,
+    options: ChannelOptions,
+    renews: boolean,
+  ): Promise<CommandResult> {
     try {
-      return await this.#channel.write(withWriteId(command, id), options);
+      return await this.#channel.write(command, options);
     } catch (error) {
       if (error instanceof KvError && error.code === 'SESSION_EXPIRED') this.#session.expired(id.session);
-      throw error;
+      if (!renews || !expiredBeforeApply(error)) throw error;
     } finally {
       this.#session.end(id);
     }
+    return this.#writeWhenReady(command, options);
   }
 
   /** Waits until a session is open and has a free sequence number. */
@@ -121,7 +139,12 @@ class SessionWriter {
       }
       try {
         const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
-        return await this.#attempt(id, command, { timeoutMs, signal: options.signal });
+        return await this.#attempt(
+          id,
+          withWriteId(command, id),
+          { timeoutMs, signal: options.signal },
+          false,
+        );
       } catch (error) {
         if (!expiredBeforeApply(error) || ++expiries >= MAX_SESSIONS_PER_CALL) throw error;
       }

@@ -91,8 +91,8 @@ export interface Channel {
    */
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult>;
   /**
-   * The fast path for a sessionless put to an in-process store. The caller validates the arguments. Returns
-   * undefined if the caller must fall back to `write`.
+   * The fast path for a put without a lease. The caller validates the arguments. Returns undefined if the
+   * caller must fall back to `write`.
    * @throws KvError
    */
   putAtOnce?(
