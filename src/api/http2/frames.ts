@@ -44,14 +44,16 @@ export const SETTING = {
   MAX_HEADER_LIST_SIZE: 6,
 } as const;
 
+const NO_BYTES = Buffer.alloc(0);
+
 /** An incremental frame parser. `push` adds received bytes, and `next` advances to the next frame. */
 export class FrameReader {
   type = 0;
   flags = 0;
   streamId = 0;
   /** The current frame's payload. It is a view, valid as long as the received chunk is. */
-  payload: Buffer = Buffer.alloc(0);
-  #chunk: Buffer = Buffer.alloc(0);
+  payload: Buffer = NO_BYTES;
+  #chunk: Buffer = NO_BYTES;
   #at = 0;
 
   push(chunk: Uint8Array): void {
@@ -89,7 +91,7 @@ export class FrameReader {
   /** Drops the reference to the chunk once all its frames are consumed. */
   release(): void {
     if (this.#at < this.#chunk.length) return;
-    this.#chunk = this.payload = Buffer.alloc(0);
+    this.#chunk = this.payload = NO_BYTES;
     this.#at = 0;
   }
 }

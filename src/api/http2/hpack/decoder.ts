@@ -23,6 +23,7 @@ import { STATIC_ENTRIES, STATIC_NAMES, STATIC_VALUES } from './static_table.ts';
 const ENTRY_OVERHEAD = 32;
 /** Larger integers are rejected, because no valid index or length needs them. */
 const MAX_NUMBER = 2 ** 28;
+const NO_BYTES = Buffer.alloc(0);
 
 export interface HeaderDecoderLimits {
   readonly maxTableBytes: number;
@@ -42,7 +43,7 @@ export class HeaderDecoder {
   #first = 0;
   #tableBytes = 0;
   #tableLimit: number;
-  #bytes: Uint8Array = new Uint8Array(0);
+  #bytes: Uint8Array = NO_BYTES;
   #at = 0;
   #end = 0;
   #scratch = Buffer.alloc(256);
@@ -93,7 +94,7 @@ export class HeaderDecoder {
       listBytes += name.length + value.length + ENTRY_OVERHEAD;
       if (listBytes <= this.#limits.maxListBytes) list.push(name, value);
     }
-    this.#bytes = new Uint8Array(0);
+    this.#bytes = NO_BYTES;
     return listBytes <= this.#limits.maxListBytes ? list : undefined;
   }
 
