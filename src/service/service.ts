@@ -234,6 +234,12 @@ export interface LocalService extends Service {
    */
   writeAtOnce(command: Uint8Array, options?: CallOptions, decoded?: Command): MaybePromise<CommandResult>;
   /**
+   * Executes commands in order, synchronously, and returns their results. Keeps no reference to their bytes.
+   * Returns undefined, with no effect, if the caller must fall back to `write` for each.
+   * @throws KvError, which applies to all of them
+   */
+  writeAllAtOnce(commands: readonly Uint8Array[]): readonly CommandResult[] | undefined;
+  /**
    * Returns true if calling `latest` in the same event loop turn is a linearizable read.
    * @throws KvError
    */

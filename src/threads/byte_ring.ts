@@ -35,7 +35,8 @@ export class ByteRing {
   readonly #words: Int32Array;
   readonly #bytes: Uint8Array;
   readonly #mask: number;
-  #frameBytes = 0;
+  /** The consumer's position after the last frame that `next` returned. */
+  #readTo: number;
 
   /**
    * @param wordsAt Offset of the head and tail counters.
@@ -51,6 +52,7 @@ export class ByteRing {
     // An empty ring always has half its size contiguous, wherever the head is.
     this.maxPayloadBytes = (sizeBytes >>> 1) - 2 * FRAME_HEADER_BYTES;
     this.payload = this.#bytes.subarray(0, 0);
+    this.#readTo = Atomics.load(this.#tail, 0);
   }
 
   get empty(): boolean {
@@ -90,18 +92,15 @@ export class ByteRing {
   }
 
   /**
-   * Exposes the oldest frame through `kind`, `id` and `payload` until `release`. Returns false if the ring is
-   * empty.
+   * Exposes the next frame through `kind`, `id` and `payload`. Returns false if there is none. The payloads
+   * of earlier frames stay valid until `release`.
    */
   next(): boolean {
-    const head = Atomics.load(this.#head, 0);
-    let tail = Atomics.load(this.#tail, 0);
-    if (head === tail) return false;
-    let at = tail & this.#mask;
+    if (Atomics.load(this.#head, 0) === this.#readTo) return false;
+    let at = this.#readTo & this.#mask;
+    // The producer publishes a skip only together with the frame that follows it.
     if (this.#words[at >>> 2] === SKIP) {
-      tail = (tail + this.#mask + 1 - at) | 0;
-      Atomics.store(this.#tail, 0, tail);
-      if (head === tail) return false;
+      this.#readTo = (this.#readTo + this.#mask + 1 - at) | 0;
       at = 0;
     }
     const word = at >>> 2;
@@ -113,12 +112,12 @@ export class ByteRing {
     this.kind = this.#words[word + 1]!;
     this.id = this.#words[word + 2]!;
     this.payload = this.#bytes.subarray(from, from + length);
-    this.#frameBytes = FRAME_HEADER_BYTES + ((length + 7) & ~7);
+    this.#readTo = (this.#readTo + FRAME_HEADER_BYTES + ((length + 7) & ~7)) | 0;
     return true;
   }
 
-  /** Consumes the current frame and frees its space. */
+  /** Frees the space of all frames that `next` has returned. */
   release(): void {
-    Atomics.store(this.#tail, 0, (Atomics.load(this.#tail, 0) + this.#frameBytes) | 0);
+    Atomics.store(this.#tail, 0, this.#readTo);
   }
 }

@@ -12,7 +12,7 @@ import { KvError } from '../errors.ts';
 import { REQUEST_SLAB_BYTES, Slab } from '../foundation/slab.ts';
 import type { CommandResult } from '../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../security/identity.ts';
-import type { Service } from '../service/service.ts';
+import type { LocalService } from '../service/service.ts';
 import { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
 import { readGet, readScan, writeGetResponse, writePage } from '../wire/client/client_codec.ts';
 import { encodeResult } from '../wire/commands/result_codec.ts';
@@ -34,10 +34,17 @@ type Encode<T> = (response: T, writer: ByteWriter) => void;
 const encodeGetResponse: Encode<GetResponse> = (response, writer) => writeGetResponse(writer, response);
 const encodePage: Encode<ScanPageResponse> = (response, writer) => writePage(writer, response);
 
+/** A write request whose command is still in the ring. */
+interface RingWrite {
+  readonly word: number;
+  readonly id: number;
+  readonly command: Uint8Array;
+}
+
 export class MailboxServer {
   readonly #mailbox: Mailbox;
   readonly #port: MessagePort;
-  readonly #service: Service;
+  readonly #service: LocalService;
   /** Called for the first reply since the last `flush`, so that the owner schedules another. */
   readonly #onReplies: () => void;
   readonly #slab = new Slab(REQUEST_SLAB_BYTES);
@@ -47,7 +54,7 @@ export class MailboxServer {
   #hasNewReplies = false;
   #ended = false;
 
-  constructor(mailbox: Mailbox, port: MessagePort, service: Service, onReplies: () => void) {
+  constructor(mailbox: Mailbox, port: MessagePort, service: LocalService, onReplies: () => void) {
     this.#mailbox = mailbox;
     this.#port = port;
     this.#service = service;
@@ -62,16 +69,21 @@ export class MailboxServer {
   /** Dispatches all requests in the ring and returns their count. */
   drain(): number {
     const { requests } = this.#mailbox;
+    const writes: RingWrite[] = [];
     let count = 0;
-    while (!this.#ended && requests.next()) {
-      const { kind: word, id } = requests;
-      // Copy the payload out of the ring, because the service retains it.
-      const bytes = this.#slab.copy(requests.payload);
-      requests.release();
-      count++;
+    for (; !this.#ended && requests.next(); count++) {
+      const { kind: word, id, payload } = requests;
+      if ((word & 0xff) === REQUEST.WRITE) {
+        writes.push({ word, id, command: payload });
+        continue;
+      }
+      this.#executeWrites(writes.splice(0));
       if ((word & 0xff) === REQUEST.LARGE) this.#executeLarge(id);
-      else this.#execute(word, id, bytes);
+      else this.#execute(word, id, this.#slab.copy(payload), false);
     }
+    if (count === 0) return 0;
+    this.#executeWrites(writes);
+    requests.release();
     return count;
   }
 
@@ -88,6 +100,24 @@ export class MailboxServer {
     this.#mailbox.signalReplies();
   }
 
+  /** Executes consecutive writes as one log entry, straight from the ring if the store can. */
+  #executeWrites(writes: readonly RingWrite[]): void {
+    if (writes.length === 0) return;
+    let results: readonly CommandResult[] | undefined;
+    try {
+      results = this.#service.writeAllAtOnce(writes.map(({ command }) => command));
+    } catch (error) {
+      for (const { id } of writes) this.#reply(REPLY.FAILED, id, error, encodeFailure);
+      return;
+    }
+    for (let i = 0; i < writes.length; i++) {
+      const { word, id, command } = writes[i]!;
+      if (results !== undefined) this.#reply(REPLY.OK, id, results[i]!, encodeResult);
+      // Copy the command out of the ring, because the service retains it.
+      else this.#execute(word, id, this.#slab.copy(command), i + 1 < writes.length);
+    }
+  }
+
   #executeLarge(id: number): void {
     while (this.#largeRequests.length === 0) {
       const received = receiveMessageOnPort(this.#port);
@@ -99,21 +129,17 @@ export class MailboxServer {
       this.handleMessage(received.message);
     }
     const { kind, payload } = this.#largeRequests.shift()!;
-    this.#execute(kind, id, payload);
+    this.#execute(kind, id, payload, false);
   }
 
-  #execute(word: number, id: number, bytes: Uint8Array): void {
+  #execute(word: number, id: number, bytes: Uint8Array, moreFollow: boolean): void {
     const timeoutMs = requestTimeoutMs(word);
     try {
       switch (word & 0xff) {
         case REQUEST.WRITE:
           return this.#replyWhenSettled(
             id,
-            this.#service.write(bytes, {
-              timeoutMs,
-              identity: INTERNAL_IDENTITY,
-              moreFollow: !this.#mailbox.requests.empty,
-            }),
+            this.#service.write(bytes, { timeoutMs, identity: INTERNAL_IDENTITY, moreFollow }),
             encodeResult,
           );
         case REQUEST.GET: {

@@ -11,7 +11,7 @@
 import { MessageChannel, type MessagePort, threadId } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
 import type { Timers } from '../ports.ts';
-import type { Service } from '../service/service.ts';
+import type { LocalService } from '../service/service.ts';
 import type { SharedAttachment, SharedReads } from '../storage/shared/shared_reads.ts';
 import { Doorbell, Mailbox, type ReaderHandle, type ReaderLimits } from './mailbox.ts';
 import { MailboxServer } from './mailbox_server.ts';
@@ -26,7 +26,7 @@ interface Slot {
 
 export interface ReaderHubOptions {
   readonly shared: SharedReads;
-  readonly service: Service;
+  readonly service: LocalService;
   readonly timers: Timers;
   readonly limits: ReaderLimits;
 }

@@ -4,16 +4,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import { createStore } from '../../src/client/store.ts';
-import type { Store } from '../../src/client/types/store_types.ts';
-import { type ConfigInput, parseConfig } from '../../src/config.ts';
-import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
-import type { KvError } from '../../src/errors.ts';
+import { parseConfig } from '../../src/config.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
-import { singleNodeIdentity } from '../../src/node/directory/founding.ts';
-import { KvorumNode } from '../../src/node/node.ts';
 import { Applier } from '../../src/node/replication/applier.ts';
 import { Proposals } from '../../src/node/replication/proposals.ts';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
@@ -25,71 +19,18 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
-import { SingleCommandEntry } from '../../src/wire/commands/entry_codec.ts';
-import { MemoryNetwork } from '../../transports/memory.ts';
+import { ReusedEntry } from '../../src/wire/commands/entry_codec.ts';
 import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { AsyncTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
+import { startSingleNode } from './single_node.ts';
 
 const MIB = 1024 * 1024;
 
-interface SingleNode {
-  readonly node: KvorumNode;
-  readonly store: Store;
-  readonly ended: () => KvError | undefined;
-}
-
-async function start(
-  disk: MemoryDisk,
-  config: ConfigInput = {},
-  batching: 'turn' | 'io' = 'turn',
-): Promise<SingleNode> {
-  const ports = realPorts();
-  const parsed = parseConfig({
-    ...config,
-    storage: {
-      durability: 'os',
-      memtableSizeBytes: MIB,
-      segmentSizeBytes: MIB,
-      preallocateBytes: 64 * 1024,
-      ...config.storage,
-    },
-  });
-  let ended: KvError | undefined;
-  const address = 'lone:0';
-  const node = await KvorumNode.start({
-    path: 'node',
-    config: parsed,
-    ports,
-    disk,
-    logger: silentLogger,
-    version: 'test',
-    pid: 1,
-    rssBytes: () => 0,
-    create: async () =>
-      singleNodeIdentity(ports.random, { peerAddress: address, clientAddress: address }, parsed.storage.tree),
-    transport: (identity) => new MemoryNetwork({ ports }).transport(identity.nodeId),
-    endpoints: [],
-    batching,
-    onEnd: (error) => {
-      ended = error;
-    },
-  });
-  await node.whenLed(10_000);
-  await node.whenApplied(10_000);
-  const store = createStore({
-    channel: new EmbeddedChannel(node.service, () => node.stop()),
-    limits: parsed.limits,
-    ports,
-    maxSessionResults: parsed.limits.maxSessionResults,
-  });
-  return { node, store, ended: () => ended };
-}
-
 test('a write is applied when the call returns, and a read of the same turn sees it', async () => {
-  const { node, store } = await start(new MemoryDisk());
+  const { node, store } = await startSingleNode(new MemoryDisk());
   const before = node.service.status().revision;
   const puts = [
     store.put('a', '1'),
@@ -117,7 +58,7 @@ test('a write is applied when the call returns, and a read of the same turn sees
 
 test('revisions follow the order of the calls, whichever way each of them goes', async () => {
   const disk = new MemoryDisk();
-  const { node, store } = await start(disk);
+  const { node, store } = await startSingleNode(disk);
   const large = Buffer.alloc(300 * 1024, 7);
   const first = node.service.status().revision;
   const calls: Promise<{ revision: number }>[] = [];
@@ -136,7 +77,7 @@ test('revisions follow the order of the calls, whichever way each of them goes',
   const entries: string[] = [];
   for await (const { key, modRevision } of store.scan()) entries.push(`${text(key)}@${modRevision}`);
   await store.close();
-  const again = await start(disk);
+  const again = await startSingleNode(disk);
   const after: string[] = [];
   for await (const { key, modRevision } of again.store.scan()) after.push(`${text(key)}@${modRevision}`);
   assert.equal(after, entries);
@@ -145,7 +86,7 @@ test('revisions follow the order of the calls, whichever way each of them goes',
 
 test('what was acknowledged survives the end of the process, through flushes and segments', async () => {
   const disk = new MemoryDisk();
-  const { node, store } = await start(disk);
+  const { node, store } = await startSingleNode(disk);
   const value = 'x'.repeat(1000);
   for (let i = 0; i < 4000; i++) await store.put(`k${i}`, `${value}${i}`);
   await store.delete('k17');
@@ -153,7 +94,7 @@ test('what was acknowledged survives the end of the process, through flushes and
   // The writes are not synced, but they are in the OS page cache.
   node.halt();
   disk.crash('none', Math.random);
-  const again = await start(disk);
+  const again = await startSingleNode(disk);
   assert.is(again.node.service.status().revision, revision);
   assert.is(text(await again.store.get('k3999')), `${value}3999`);
   assert.is(await again.store.get('k17'), undefined);
@@ -161,7 +102,7 @@ test('what was acknowledged survives the end of the process, through flushes and
 });
 
 test('a caller who awaits each write, or each read, does not keep timers and I/O from running', async () => {
-  const { store } = await start(new MemoryDisk());
+  const { store } = await startSingleNode(new MemoryDisk());
   for (const work of [() => store.put('k', 'v'), () => store.get('k')]) {
     let turns = 0;
     let going = true;
@@ -179,7 +120,7 @@ test('a caller who awaits each write, or each read, does not keep timers and I/O
 
 test('a failed write to the log ends the node: nothing is applied, and the outcome is called unknown', async () => {
   const disk = new MemoryDisk();
-  const { node, store, ended } = await start(disk);
+  const { node, store, ended } = await startSingleNode(disk);
   await store.put('a', '1');
   const { revision } = node.service.status();
   disk.failWrite(1);
@@ -196,7 +137,7 @@ test('a failed write to the log ends the node: nothing is applied, and the outco
 test('limits and refusals are those of the ordinary way', async () => {
   const config = { limits: { maxKeyBytes: 10, maxValueBytes: 20 } };
   for (const batching of ['turn', 'io'] as const) {
-    const { store } = await start(new MemoryDisk(), config, batching);
+    const { store } = await startSingleNode(new MemoryDisk(), config, batching);
     assert.is((await failureOf(store.put('', 'v'))).code, 'INVALID_ARGUMENT');
     assert.is((await failureOf(store.put('k'.repeat(11), 'v'))).code, 'KEY_TOO_LARGE');
     assert.is((await failureOf(store.put('k', 'v'.repeat(21)))).code, 'VALUE_TOO_LARGE');
@@ -210,7 +151,7 @@ test('limits and refusals are those of the ordinary way', async () => {
 });
 
 test('batches of any size: one revision, a key stands in them once, and their memory is the caller’s again', async () => {
-  const { node, store } = await start(new MemoryDisk());
+  const { node, store } = await startSingleNode(new MemoryDisk());
   const before = node.service.status().revision;
   const value = Buffer.alloc(3000);
   for (const [round, count] of [2, 16, 17, 300].entries()) {
@@ -240,7 +181,7 @@ test('batches of any size: one revision, a key stands in them once, and their me
 });
 
 test('values that were read are the caller’s own', async () => {
-  const { store } = await start(new MemoryDisk());
+  const { store } = await startSingleNode(new MemoryDisk());
   for (let i = 0; i < 50; i++) await store.put(`k${i}`, Buffer.alloc(900 + i, i));
   const kept: Uint8Array[] = [];
   for (let i = 0; i < 50; i++) kept.push((await store.get(`k${i}`))!);
@@ -255,7 +196,7 @@ test('values that were read are the caller’s own', async () => {
 });
 
 test('a watch sees what is written within calls, and a learner that joins gets it', async () => {
-  const { node, store } = await start(new MemoryDisk());
+  const { node, store } = await startSingleNode(new MemoryDisk());
   const stop = new AbortController();
   const seen: string[] = [];
   const watching = (async () => {
@@ -312,7 +253,7 @@ test('an entry whose reads must come from the disk is applied when they are ther
     onDamage: (error) => failures.push(error),
     onFailure: (error) => failures.push(error),
   });
-  const single = new SingleCommandEntry(1000);
+  const single = new ReusedEntry(1000);
   const apply = (index: number): CommandResult | undefined => {
     const command = encodePut('k', `v${index}`, 0, 0, 0, 0);
     const at = single.begin(command.length, 5);

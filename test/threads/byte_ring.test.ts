@@ -47,6 +47,24 @@ test('frames come out as they went in, or are refused for want of room', () => {
   );
 });
 
+test('frames that were read keep their space until they are released together', () => {
+  const subject = ring(256);
+  for (let round = 0; round < 10; round++) {
+    const payloads: Uint8Array[] = [];
+    while (subject.push(1, 1, new Uint8Array(33).fill(payloads.length))) {
+      assert.ok(subject.next());
+      payloads.push(subject.payload);
+    }
+    assert.not(subject.next());
+    assert.equal(
+      payloads.map((payload) => payload[32]),
+      [0, 1, 2, 3],
+    );
+    subject.release();
+    assert.ok(subject.empty);
+  }
+});
+
 test('the counters go round', () => {
   const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 256);
   const words = new Int32Array(buffer);

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import type { Service } from '../../src/service/service.ts';
+import type { LocalService } from '../../src/service/service.ts';
 import { Doorbell, Mailbox, REQUEST, type ReaderHandle } from '../../src/threads/mailbox.ts';
 import { MailboxClient } from '../../src/threads/mailbox_client.ts';
 import { MailboxServer } from '../../src/threads/mailbox_server.ts';
@@ -17,6 +17,7 @@ import { turns } from '../waiting.ts';
 
 const { clock } = realPorts();
 const FAILING_SERVICE = {
+  writeAllAtOnce: () => undefined,
   write: () => Promise.reject(new Error('no writes here')),
   get: () => {
     throw new KvError('CORRUPT', 'nothing can be read', { details: { file: 'f', offset: 3 } });
@@ -31,7 +32,7 @@ interface Fixture {
   end(): void;
 }
 
-function createFixture(service: Partial<Service> = {}): Fixture {
+function createFixture(service: Partial<LocalService> = {}): Fixture {
   const { port1, port2 } = new MessageChannel();
   const buffer = Mailbox.allocate();
   const handle: ReaderHandle = {
@@ -45,7 +46,7 @@ function createFixture(service: Partial<Service> = {}): Fixture {
   const state = { closed: false, told: 0 };
   const client = new MailboxClient(handle, clock, () => state.closed);
   port2.on('message', (message: unknown) => client.handleMessage(message));
-  const whole = { ...FAILING_SERVICE, ...service } as Partial<Service> as Service;
+  const whole = { ...FAILING_SERVICE, ...service } as Partial<LocalService> as LocalService;
   const server = new MailboxServer(new Mailbox(buffer), port1, whole, () => state.told++);
   port1.on('message', (message: unknown) => server.handleMessage(message));
   return {
@@ -83,6 +84,37 @@ test('an answer that comes after the time-out is dropped', async () => {
   await turns(1);
   server.flush();
   assert.is((await later).revision, 9);
+  end();
+});
+
+test('consecutive writes reach the store together, and a read between them keeps its place', async () => {
+  const seen: (number[] | 'get')[] = [];
+  const { client, server, end } = createFixture({
+    writeAllAtOnce(commands) {
+      seen.push(commands.map((command) => command[0]!));
+      if (commands[0]![0] === 3) throw new KvError('UNAVAILABLE', 'the log failed', { maybeApplied: true });
+      return commands.map((command) => ({ type: 'put', revision: command[0]!, previous: undefined }));
+    },
+    get() {
+      seen.push('get');
+      return { revision: 2, record: undefined };
+    },
+  });
+  const write = (n: number) => client.call(REQUEST.WRITE, Uint8Array.of(n), decodeResult, undefined);
+  const written = [write(1), write(2)];
+  failureOfSync(() => client.get(Uint8Array.of(1, 65), 0, 1));
+  const failed = [failureOf(write(3)), failureOf(write(4))];
+  assert.is(server.drain(), 5);
+  server.flush();
+  assert.equal(seen, [[1, 2], 'get', [3, 4]]);
+  assert.equal(
+    (await Promise.all(written)).map(({ revision }) => revision),
+    [1, 2],
+  );
+  assert.equal(
+    (await Promise.all(failed)).map(({ maybeApplied }) => maybeApplied),
+    [true, true],
+  );
   end();
 });
 

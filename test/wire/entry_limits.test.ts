@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import type { Command, PlainCommand } from '../../src/kv/model/command.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { EntryBuilder, EntryReader, SingleCommandEntry } from '../../src/wire/commands/entry_codec.ts';
+import { EntryBuilder, EntryReader, ReusedEntry } from '../../src/wire/commands/entry_codec.ts';
 import {
   decodeLimits,
   dependsOnLimits,
@@ -68,7 +68,7 @@ test('limits come back as they were written, and hold for the commands after the
         assert.equal(Uint8Array.from(reader.command()), command);
       assert.equal(found, [undefined, given, given]);
 
-      const single = new SingleCommandEntry(500);
+      const single = new ReusedEntry(500);
       const at = single.begin(command.length, 5, bytes);
       single.bytes.set(command, at);
       const alone = new EntryReader(single.end(at + command.length));

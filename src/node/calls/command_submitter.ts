@@ -107,10 +107,21 @@ export class CommandSubmitter {
     ttlMs: number,
     call?: CallOptions,
   ): MaybePromise<CommandResult> | undefined {
-    const { checkOpen, isDiskFull, gate, singleNodeWriter } = this.#options;
+    if (!this.#maySkipChecks()) return undefined;
+    return this.#options.singleNodeWriter.put(key, value, ttlMs, this.#timeoutMs(call));
+  }
+
+  /** The fast path for several commands on a single node. Returns undefined if each must be submitted. */
+  tryWriteAll(commands: readonly Uint8Array[]): readonly CommandResult[] | undefined {
+    const { singleNodeWriter, config } = this.#options;
+    return this.#maySkipChecks() ? singleNodeWriter.writeAll(commands, config.limits) : undefined;
+  }
+
+  /** Returns whether a write needs no check of space or permissions, and waits for no earlier write. */
+  #maySkipChecks(): boolean {
+    const { checkOpen, isDiskFull, gate } = this.#options;
     checkOpen();
-    if (isDiskFull() || gate.auth.enabled || this.#lastPreflight !== undefined) return undefined;
-    return singleNodeWriter.put(key, value, ttlMs, this.#timeoutMs(call));
+    return !isDiskFull() && !gate.auth.enabled && this.#lastPreflight === undefined;
   }
 
   #submission(

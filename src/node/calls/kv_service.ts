@@ -193,6 +193,10 @@ export class KvService implements LocalService {
     return this.#submitter.submitEmbedded(command, options, source);
   }
 
+  writeAllAtOnce(commands: readonly Uint8Array[]): readonly CommandResult[] | undefined {
+    return this.#submitter.tryWriteAll(commands);
+  }
+
   putAtOnce(
     key: Uint8Array | string,
     value: Uint8Array | string,

@@ -143,15 +143,40 @@ export class Applier {
       }
       const { index, term } = entry;
       const result = stateMachine.apply({ index, term, timeMs, limits }, command);
-      this.#index = index;
-      this.#term = term;
-      this.#appliedBytes += entry.data.length;
-      engine.afterEntry(index, term, this.#capture);
+      this.#advanceTo(entry);
       return result;
     } catch (error) {
       this.#handleApplyError(error);
       throw error;
     }
+  }
+
+  /**
+   * Like `applySync`, for an entry with several commands.
+   * REQUIRES: as `applySync`, and the engine can read synchronously.
+   */
+  applyAllSync(
+    entry: Entry,
+    commands: readonly Command[],
+    timeMs: number,
+    limits: StateMachineLimits | undefined,
+  ): CommandResult[] {
+    const context: ApplyContext = { index: entry.index, term: entry.term, timeMs, limits };
+    try {
+      const results = commands.map((command) => this.#options.stateMachine.apply(context, command));
+      this.#advanceTo(entry);
+      return results;
+    } catch (error) {
+      this.#handleApplyError(error);
+      throw error;
+    }
+  }
+
+  #advanceTo({ index, term, data }: Entry): void {
+    this.#index = index;
+    this.#term = term;
+    this.#appliedBytes += data.length;
+    this.#options.engine.afterEntry(index, term, this.#capture);
   }
 
   /** Pauses after the current entry, until `resume` is called. Resolves when no entry is in progress. */
@@ -263,7 +288,7 @@ export class Applier {
   }
 
   #applyEntry(entry: Entry): void {
-    const { engine, proposals, onConfiguration } = this.#options;
+    const { proposals, onConfiguration } = this.#options;
     if (entry.index !== this.#index + 1) {
       throw new Error(`entry ${entry.index} follows applied index ${this.#index}`);
     }
@@ -273,10 +298,7 @@ export class Applier {
     const results: CommandResult[] | undefined = expected ? [] : undefined;
     if (entry.kind === ENTRY_COMMAND) this.#applyCommands(entry, results);
     else if (entry.kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(entry.data);
-    this.#index = entry.index;
-    this.#term = entry.term;
-    this.#appliedBytes += entry.data.length;
-    engine.afterEntry(entry.index, entry.term, this.#capture);
+    this.#advanceTo(entry);
     if (results !== undefined) proposals.resolveApplied(entry.index, results);
     if (entry.kind === ENTRY_CONFIGURATION) onConfiguration(this.#configuration, before);
   }

@@ -127,14 +127,15 @@ export class ReadyLoop {
     return result;
   }
 
-  /**
-   * Returns true, and counts a turn, if the loop is idle and a write may take the synchronous fast path
-   * (single_node_writer.ts).
-   */
+  /** True if the loop is idle and a write may take the synchronous fast path (single_node_writer.ts). */
+  get allowsFastPath(): boolean {
+    const isBusy = this.#running || this.#failed || this.#stopped || this.#appendsInFlight > 0;
+    return !isBusy && this.#options.batching === 'turn';
+  }
+
+  /** Counts a fast-path write. Returns false at the turn limit, where the normal path must yield to I/O. */
   tryBeginTurn(): boolean {
-    if (this.#running || this.#failed || this.#stopped || this.#appendsInFlight > 0) return false;
-    // At the turn limit, fall back to the normal path, which yields to I/O.
-    if (this.#options.batching !== 'turn' || this.#turns >= TURNS_BETWEEN_IO) return false;
+    if (this.#turns >= TURNS_BETWEEN_IO) return false;
     this.#turns++;
     return true;
   }

@@ -11,6 +11,7 @@
  * - A write that may have to wait takes the normal path.
  * - An occasional result waits for I/O, so that a caller awaiting writes in a loop cannot starve timers.
  */
+import { KvError } from '../../errors.ts';
 import type { Command, CommandResult, PutOp, WriteCommand } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -20,13 +21,21 @@ import type { MaybePromise } from '../../record.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { varintBytes } from '../../wire/bytes/varint.ts';
-import { plainPutBytes, textBytes, writePlainPut } from '../../wire/commands/command_codec.ts';
-import { SingleCommandEntry } from '../../wire/commands/entry_codec.ts';
+import {
+  type ClientCommandLimits,
+  checkClientCommand,
+  decodeCommand,
+  plainPutBytes,
+  textBytes,
+  writePlainPut,
+} from '../../wire/commands/command_codec.ts';
+import { EntryReader, ReusedEntry } from '../../wire/commands/entry_codec.ts';
 import { dependsOnLimits } from '../../wire/commands/entry_limits.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { Health } from '../health.ts';
 import type { Waiters } from '../waiters.ts';
 import type { Applier } from './applier.ts';
+import { checkReadable } from './preflight_reads.ts';
 import type { Proposals } from './proposals.ts';
 import type { ReadyLoop } from './ready_loop.ts';
 import type { StoreClock } from './store_clock.ts';
@@ -52,7 +61,7 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
 export class SingleNodeWriter {
   readonly #options: SingleNodeWriterOptions;
-  readonly #entry = new SingleCommandEntry(MAX_ENTRY_BYTES);
+  readonly #entry = new ReusedEntry(MAX_ENTRY_BYTES);
   /** The operation object, reused for every put. */
   readonly #operation: Mutable<PutOp>;
   readonly #command: WriteCommand;
@@ -82,7 +91,7 @@ export class SingleNodeWriter {
     ttlMs: number,
     timeoutMs: number,
   ): MaybePromise<CommandResult> | undefined {
-    if (!this.#canUseFastPath()) return undefined;
+    if (!this.#isIdle() || !this.#options.readyLoop.tryBeginTurn()) return undefined;
     const keyBytes = textBytes(key) + 1;
     const valueBytes = textBytes(value);
     const timeMs = this.#options.storeClock.nowMs();
@@ -103,12 +112,7 @@ export class SingleNodeWriter {
       this.#valueOffset = valueOffset;
     }
     operation.ttlMs = ttlMs;
-    const pendingRead = this.#options.engine.checkReadable(operation.key);
-    if (pendingRead !== undefined) {
-      // The normal path awaits the same read and reports any error.
-      pendingRead.catch(() => undefined);
-      return undefined;
-    }
+    if (mustWait(this.#options.engine.checkReadable(operation.key))) return undefined;
     return this.#write(entry.end(end), timeMs, this.#command, undefined, timeoutMs);
   }
 
@@ -117,7 +121,7 @@ export class SingleNodeWriter {
    * @throws as `put`
    */
   write(encoded: Uint8Array, command: Command, timeoutMs: number): MaybePromise<CommandResult> | undefined {
-    if (!this.#canUseFastPath()) return undefined;
+    if (!this.#isIdle() || !this.#options.readyLoop.tryBeginTurn()) return undefined;
     const timeMs = this.#options.storeClock.nowMs();
     const entry = this.#entry;
     const { limits, encodedLimits } = this.#options.proposals;
@@ -129,14 +133,59 @@ export class SingleNodeWriter {
     return this.#write(data, timeMs, command, needsLimits ? limits : undefined, timeoutMs);
   }
 
-  #canUseFastPath(): boolean {
+  /**
+   * Validates and executes client commands as one entry. Returns undefined if they must take the normal path.
+   * REQUIRES: at least one command, and the caller yields to I/O between calls.
+   * @throws KvError UNAVAILABLE (maybeApplied) if the node has failed
+   */
+  writeAll(encoded: readonly Uint8Array[], clientLimits: ClientCommandLimits): CommandResult[] | undefined {
+    const { engine, storeClock, proposals, applier, waiters } = this.#options;
+    if (!this.#isIdle() || !engine.synchronous) return undefined;
+    const timeMs = storeClock.nowMs();
+    const needsLimits = encoded.some(dependsOnLimits);
+    const data = this.#entry.encodeAll(encoded, timeMs, needsLimits ? proposals.encodedLimits : undefined);
+    const commands = data && this.#checkedCommands(data, clientLimits);
+    if (data === undefined || commands === undefined) return undefined;
+    return this.#logAndApply(data, (entry) => {
+      const results = applier.applyAllSync(
+        entry,
+        commands,
+        timeMs,
+        needsLimits ? proposals.limits : undefined,
+      );
+      waiters.check();
+      return results;
+    });
+  }
+
+  /** Decodes an entry's commands. Returns undefined if one is invalid or must wait for a read. */
+  #checkedCommands(data: Uint8Array, clientLimits: ClientCommandLimits): Command[] | undefined {
+    const { engine, stateMachine } = this.#options;
+    const commands: Command[] = [];
+    try {
+      for (const reader = new EntryReader(data); reader.next(); ) {
+        const command = decodeCommand(data, reader.start, reader.end);
+        checkClientCommand(command, clientLimits, reader.end - reader.start);
+        if (mustWait(checkReadable(engine, stateMachine.reads(command), stateMachine.revision)))
+          return undefined;
+        commands.push(command);
+      }
+    } catch (error) {
+      // The normal path reports the error, and only for the command that has caused it.
+      if (error instanceof KvError) return undefined;
+      throw error;
+    }
+    return commands;
+  }
+
+  #isIdle(): boolean {
     const { applier, proposals, health, readyLoop } = this.#options;
     return (
       !this.#disabled &&
       !proposals.pending &&
       applier.idle &&
       health.state === 'ok' &&
-      readyLoop.tryBeginTurn()
+      readyLoop.allowsFastPath
     );
   }
 
@@ -147,6 +196,10 @@ export class SingleNodeWriter {
     limits: StateMachineLimits | undefined,
     timeoutMs: number,
   ): MaybePromise<CommandResult> | undefined {
+    return this.#logAndApply(data, (entry) => this.#apply(entry, timeMs, command, limits, timeoutMs));
+  }
+
+  #logAndApply<T>(data: Uint8Array, apply: (entry: Entry) => T): T | undefined {
     const { raft, log, readyLoop } = this.#options;
     const entry = raft.appendSingleNode(data);
     if (entry === undefined) return undefined;
@@ -155,7 +208,7 @@ export class SingleNodeWriter {
     try {
       if (!log.tryAppendSync(entry)) return undefined;
       raft.commitSingleNode(entry);
-      return this.#apply(entry, timeMs, command, limits, timeoutMs);
+      return apply(entry);
     } catch (error) {
       readyLoop.fail(error);
       // Throw the same error as for any other write interrupted by a node failure.
@@ -181,4 +234,10 @@ export class SingleNodeWriter {
     waiters.check();
     return readyLoop.endTurn(result);
   }
+}
+
+function mustWait(read: MaybePromise<void>): boolean {
+  // The normal path awaits the same read and reports any error.
+  read?.catch(() => undefined);
+  return read !== undefined;
 }

@@ -12,11 +12,13 @@
  * - An entry has at least one command.
  */
 import { KvError } from '../../errors.ts';
+import { copyBytes } from '../../foundation/copy_bytes.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import { ByteReader, MAX_VARINT_BYTES, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
 import { decodeLimits, isLimitsRecord } from './entry_limits.ts';
 
 export const ENTRY_VERSION = 1;
+const COUNT_AT = 9;
 const HEADER_BYTES = 13;
 /** Entries are released in creation order, so a slab does not outlive its entries for long. */
 const SLAB_BYTES = 256 * 1024;
@@ -56,7 +58,7 @@ export class EntryBuilder {
     bytes[0] = ENTRY_VERSION;
     bytes.writeUInt32LE(timeMs % TWO_32, 1);
     bytes.writeUInt32LE(Math.floor(timeMs / TWO_32), 5);
-    bytes.writeUInt32LE(this.commands.length, 9);
+    bytes.writeUInt32LE(this.commands.length, COUNT_AT);
     let at = HEADER_BYTES;
     for (const command of this.commands) {
       at = putVarint(bytes, at, command.length);
@@ -82,10 +84,10 @@ export class EntryBuilder {
 }
 
 /**
- * Encodes single-command entries into one reused buffer. The caller must finish with an entry before starting
- * the next. It copies or encodes the command into `bytes` between `begin` and `end`.
+ * Encodes entries into one reused buffer. The caller must finish with an entry before starting the next. It
+ * calls `encodeAll`, or it copies or encodes one command into `bytes` between `begin` and `end`.
  */
-export class SingleCommandEntry {
+export class ReusedEntry {
   /** The reused buffer into which the caller writes the command. */
   readonly bytes: Buffer;
   /** The last view returned. Cached because consecutive entries usually have the same size. */
@@ -109,7 +111,7 @@ export class SingleCommandEntry {
     bytes[0] = ENTRY_VERSION;
     putU32(bytes, 1, timeMs % TWO_32);
     putU32(bytes, 5, Math.floor(timeMs / TWO_32));
-    putU32(bytes, 9, limits === undefined ? 1 : 2);
+    putU32(bytes, COUNT_AT, limits === undefined ? 1 : 2);
     let at = HEADER_BYTES;
     if (limits !== undefined) {
       at = putVarint(bytes, at, limits.length);
@@ -117,6 +119,27 @@ export class SingleCommandEntry {
       at += limits.length;
     }
     return putVarint(bytes, at, commandBytes);
+  }
+
+  /**
+   * Encodes an entry of several commands, which may be in shared memory. Returns undefined if it does not
+   * fit. The result is valid until the next entry. REQUIRES: at least one command.
+   */
+  encodeAll(commands: readonly Uint8Array[], timeMs: number, limits?: Uint8Array): Uint8Array | undefined {
+    const { bytes } = this;
+    let at = this.begin(commands[0]!.length, timeMs, limits);
+    if (at === 0) return undefined;
+    putU32(bytes, COUNT_AT, commands.length + (limits === undefined ? 0 : 1));
+    for (let i = 0; i < commands.length; i++) {
+      const command = commands[i]!;
+      if (i > 0) {
+        if (at + MAX_VARINT_BYTES + command.length > bytes.length) return undefined;
+        at = putVarint(bytes, at, command.length);
+      }
+      copyBytes(command, bytes, at);
+      at += command.length;
+    }
+    return this.end(at);
   }
 
   /** Returns the entry's data, given the command's end offset. The view is valid until the next `begin`. */
