@@ -6,6 +6,7 @@ import {
   copyRecord,
   copyWithoutValue,
   FLAG_TOMBSTONE,
+  isBorrowed,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -143,6 +144,11 @@ class EngineTrial {
     const check = (what: string, found: ScanPage, want: ScanPage & { lines: string[] }): void => {
       assert.equal(formatRecords(found.records), want.lines, what);
       assert.is(found.more, want.more, what);
+      if (found.owned)
+        assert.not(
+          found.records.some(({ key, value }) => isBorrowed(key) || isBorrowed(value)),
+          what,
+        );
     };
     const done = [
       Promise.resolve(page).then((found) => check(`scan ${JSON.stringify(request)}`, found, expected)),
@@ -273,7 +279,7 @@ test('reading what was not loaded throws instead of claiming that it is absent',
   const page = { start, end, revision: LATEST_REVISION, maxBytes: 1, ...shape };
   assert.throws(() => engine.page(page), /not loaded/);
   await engine.load({ keys: [], ranges: [{ start, end, revision: 0, ...shape }] });
-  assert.equal(engine.page(page), { records: [], more: false });
+  assert.equal(engine.page(page), { records: [], more: false, owned: true });
   assert.is(engine.latest(start), undefined, 'a key of a loaded range is known');
   assert.throws(() => engine.page({ ...page, end: undefined }), /not loaded/);
   await engine.close();
