@@ -95,7 +95,8 @@ export class MonitoredCluster {
     });
     await store.upkeep.setQuota(FULL_PREFIX, { maxKeys: 1 });
     await store.put(`${FULL_PREFIX}first`, 'v');
-    const lease = etcd.lease(60);
+    // A long TTL, because etcd3 leaves a timer running if a keep-alive is answered during the revocation.
+    const lease = etcd.lease(3_600);
     await lease.put('etcd/leased').value('v');
     const watcher = await etcd.watch().prefix('etcd/').create();
     const ending = new AbortController();
