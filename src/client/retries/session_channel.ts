@@ -67,7 +67,7 @@ class SessionWriter {
     if (!hasEmptyWriteId(command)) return this.#channel.write(command, options);
     const id = this.#session.tryBegin();
     if (id === undefined) return this.#writeWhenReady(command, options);
-    return this.#attempt(id, withWriteId(command, id), options, true);
+    return this.#attempt(id, () => withWriteId(command, id), options, true);
   }
 
   /** Encodes a put with its id, which saves `write` a copy. Returns undefined if no id is free. */
@@ -79,8 +79,9 @@ class SessionWriter {
   ): Promise<CommandResult> | undefined {
     const id = this.#session.tryBegin();
     if (id === undefined) return undefined;
-    const command = encodePut(key, value, ttlMs, id.session, id.sequence, id.acknowledgedBelow);
-    return this.#attempt(id, command, options, true);
+    const encode = (): Uint8Array =>
+      encodePut(key, value, ttlMs, id.session, id.sequence, id.acknowledgedBelow);
+    return this.#attempt(id, encode, options, true);
   }
 
   async close(): Promise<void> {
@@ -104,18 +105,20 @@ class SessionWriter {
     return result.session;
   }
 
-  /** Sends a command that carries `id`. With `renews`, sends it again in a new session if that is safe. */
+  /** Encodes and sends a command, then ends `id`. With `renews`, retries in a new session if that is safe. */
   async #attempt(
     id: WriteId,
-    command: Uint8Array,
+    encode: () => Uint8Array,
     options: ChannelOptions,
     renews: boolean,
   ): Promise<CommandResult> {
+    let command: Uint8Array | undefined;
     try {
+      command = encode();
       return await this.#channel.write(command, options);
     } catch (error) {
       if (error instanceof KvError && error.code === 'SESSION_EXPIRED') this.#session.expired(id.session);
-      if (!renews || !expiredBeforeApply(error)) throw error;
+      if (!renews || command === undefined || !expiredBeforeApply(error)) throw error;
     } finally {
       this.#session.end(id);
     }
@@ -141,7 +144,7 @@ class SessionWriter {
         const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
         return await this.#attempt(
           id,
-          withWriteId(command, id),
+          () => withWriteId(command, id),
           { timeoutMs, signal: options.signal },
           false,
         );
