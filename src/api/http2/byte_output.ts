@@ -90,7 +90,7 @@ export class ByteOutput {
   /** Writes an int64 or uint64 as a varint. */
   bigVarint(value: bigint): void {
     this.ensure(MAX_VARINT_BYTES);
-    // Two halves of 32 bits, because every bigint operation allocates.
+    // Split the value into two 32-bit halves, because every bigint operation allocates.
     halves.setBigUint64(0, value);
     let high = halves.getUint32(0);
     let low = halves.getUint32(4);

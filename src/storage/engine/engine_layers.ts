@@ -2,7 +2,8 @@
  * An engine's memtables: the active one, which takes writes, and the frozen ones, which await a flush.
  *
  * The newest flushed memtables may be retained for point reads (memtable_retention.ts). They hold the most
- * recent writes, which are not in the block cache yet. They leave oldest first, so no gap can hide a version.
+ * recent writes, which are not in the block cache yet. The oldest is dropped first, or a read could find a
+ * stale version in it.
  *
  * For any key, a newer memtable has higher revisions than an older one.
  *
