@@ -128,4 +128,25 @@ test('an entry that does not follow is refused, and a failed write ends the log'
   await log.close();
 });
 
+test('large appends go on while the next segment is made, and it is ready when they need it', async () => {
+  let directorySync: Promise<void> | undefined;
+  let finishSync = () => {};
+  const disk = new MemoryDisk({
+    delay: (operation) => (operation === 'syncDirectory' ? directorySync : undefined),
+  });
+  const sizes = { segmentSizeBytes: 8 * 1024 * 1024, preallocateBytes: 512 * 1024 };
+  const log = await openLog(disk, { ...sizes, durability: 'os' });
+  await log.append(HARD_STATE, [entry(1, 1)], true);
+  await settle();
+  directorySync = new Promise((resolve) => (finishSync = resolve));
+  for (let index = 2; index <= 180; index++) {
+    assert.ok(log.tryAppendSync(entry(index, 1, 50_000)), `entry ${index}`);
+    if (index === 164) finishSync();
+    await settle();
+  }
+  const before = contents(log);
+  await log.close();
+  assert.equal(contents(await openLog(disk, sizes)), before);
+});
+
 test.run();

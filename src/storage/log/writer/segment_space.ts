@@ -6,8 +6,8 @@
  * then extend the file past `zeroedEnd`.
  *
  * Invariants:
- * - Zeroing never overlaps an append. Zeros go past `zeroedEnd`, and appends go there only while no zeroing
- *   runs.
+ * - Zeroing never overlaps an append. Zeros go past `zeroedEnd`, and appends go there only while that segment
+ *   is not being zeroed.
  * - A spare segment's directory entry is durable before the segment is used.
  * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
  *   NO_SPACE.
@@ -53,6 +53,7 @@ export class SegmentSpace {
   #nextSequence: number;
   #wantedBytes = 0;
   #work: Promise<void> | undefined;
+  /** The running step of zeroing. */
   #extending: { readonly segment: Segment; readonly ended: Promise<void> } | undefined;
   #stopped = false;
   #full = false;
@@ -183,7 +184,9 @@ export class SegmentSpace {
 
   /** Returns true if `bytes` may be written past the current segment's zeros right now. */
   mayExtend(bytes: number): boolean {
-    if (this.#work !== undefined || this.#current.end + bytes > this.#options.segmentSizeBytes) return false;
+    const current = this.#current;
+    if (this.#extending?.segment === current) return false;
+    if (current.end + bytes > this.#options.segmentSizeBytes) return false;
     if (!this.#appendsAreLarge() || !this.hasAmpleSpace(bytes)) return false;
     this.#spaceLeftBytes -= bytes;
     return true;
@@ -320,7 +323,9 @@ export class SegmentSpace {
         const step = this.#stepSize(wanted - available);
         return () => this.#extend(current, Math.min(step, segmentSizeBytes - current.zeroedEnd));
       }
-      if (segmentSizeBytes - current.end >= preallocateBytes) return undefined;
+      // A spare that needs few zeros is created early: its directory sync can outlast many large appends.
+      const leadBytes = Math.max(preallocateBytes, this.#appendsAreLarge() ? segmentSizeBytes / 2 : 0);
+      if (segmentSizeBytes - current.end >= leadBytes) return undefined;
     }
     // The current segment is nearly full, or too small for the pending append.
     const spare = this.spare;
@@ -343,9 +348,10 @@ export class SegmentSpace {
 
   #extend(segment: Segment, bytes: number): Promise<void> {
     const step = this.#writeZeros(segment, bytes);
-    const ended = step.then(ignore, ignore);
-    this.#extending = { segment, ended };
-    return step;
+    this.#extending = { segment, ended: step.then(ignore, ignore) };
+    return step.finally(() => {
+      this.#extending = undefined;
+    });
   }
 
   async #writeZeros(segment: Segment, bytes: number): Promise<void> {
