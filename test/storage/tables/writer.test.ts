@@ -264,6 +264,23 @@ test('wherever the disk fails, the error is told and no file stays', async () =>
     }
 });
 
+test('a table fails with any of its syncs, also with one that ran while the next blocks were built', async () => {
+  const records = edgeCaseRecords(seeded(3), { keys: 1, versions: 1, valueBytes: 10 }).flatMap((record) =>
+    Array.from({ length: 130 }, (_, n) => ({ ...record, key: Uint8Array.of(n), value: new Uint8Array(1e5) })),
+  );
+  const whole = new MemoryDisk();
+  await writeTable(whole, '', records, OPTIONS, undefined, true);
+  const syncs = whole.counts.get('sync')!;
+  assert.ok(syncs >= 3, `${syncs} syncs`);
+  for (let at = 1; at <= syncs; at++) {
+    const disk = new MemoryDisk({ delay: () => new Promise((resolve) => setImmediate(resolve)) });
+    disk.failSync(at);
+    const error = await writeTable(disk, '', records, OPTIONS, undefined, true).catch((e: unknown) => e);
+    assert.ok(error instanceof DiskError && error.code === 'IO', `sync ${at}`);
+    assert.equal(await disk.list(''), [], `sync ${at}`);
+  }
+});
+
 test('a full disk is told as NO_SPACE and no file stays', async () => {
   const records = edgeCaseRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
   for (const capacityBytes of [0, 1000, 300_000]) {

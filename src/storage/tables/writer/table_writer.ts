@@ -79,6 +79,7 @@ export class TableWriter {
   #pending: PendingBlock | undefined;
   #closed = false;
   #syncedBytes = 0;
+  #stepSync: Promise<void> | undefined;
   #hashes = new Uint8Array(64 * 1024);
   #hashesLength = 0;
   #smallestKey = NO_BYTES;
@@ -125,8 +126,8 @@ export class TableWriter {
   }
 
   /**
-   * Finishes the builder's open block, writes all blocks and drains the builder. Completes synchronously in
-   * sync mode. On failure, the file is deleted.
+   * Finishes the builder's open block, writes all blocks and drains the builder. In sync mode it returns a
+   * promise only once per sync step. On failure, the file is deleted.
    * @throws DiskError, KvError UNAVAILABLE (out of memory) or INTERNAL (maximum table size exceeded).
    */
   writeBlocks(builder: BlockBuilder): MaybePromise<void> {
@@ -155,14 +156,19 @@ export class TableWriter {
     this.fileBytes += region.length;
     if (this.#sync) {
       this.#file.writeSync([region], offset);
-      if (this.fileBytes - this.#syncedBytes >= SYNC_STEP_BYTES) {
-        this.#file.syncSync();
-        this.#syncedBytes = this.fileBytes;
-      }
       builder.markDrained();
-      return undefined;
+      return this.fileBytes - this.#syncedBytes >= SYNC_STEP_BYTES ? this.#startStepSync() : undefined;
     }
     return this.#file.write([region], offset).then(() => builder.markDrained());
+  }
+
+  /** Waits for the previous step's sync and starts the next, which runs while more blocks are built. */
+  async #startStepSync(): Promise<void> {
+    await this.#stepSync;
+    this.#syncedBytes = this.fileBytes;
+    this.#stepSync = this.#file.sync();
+    // The next step or `finish` throws the error.
+    this.#stepSync.catch(() => undefined);
   }
 
   /** Fills in the reserved trailers of the contiguous uncompressed blocks. Returns one view of all blocks. */
@@ -269,6 +275,7 @@ export class TableWriter {
       for (const part of parts) this.fileBytes += part.length;
       if (this.#sync) {
         this.#file.writeSync(parts, offset);
+        await this.#stepSync;
         this.#file.syncSync();
       } else {
         await this.#file.write(parts, offset);
@@ -331,6 +338,7 @@ export class TableWriter {
   async abandon(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
+    await Promise.allSettled([this.#stepSync]);
     await Promise.allSettled([this.#file.close()]);
     await Promise.allSettled([this.#disk.remove(this.#path())]);
   }
