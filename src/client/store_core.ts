@@ -4,7 +4,7 @@ import type { Command, CommandResult } from '../kv/model/command.ts';
 import type { Ports } from '../ports.ts';
 import type { MaybePromise } from '../record.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
-import { encodeCommand, writeCommand } from '../wire/commands/command_codec.ts';
+import { encodeCommand, estimateCommandBytes, writeCommand } from '../wire/commands/command_codec.ts';
 import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_buffer.ts';
 import type { StoreLimits } from './requests/operations.ts';
@@ -53,7 +53,7 @@ export class StoreCore {
 
   write(command: Command, options: CallOptions): MaybePromise<CommandResult> {
     if (this.isRemote) return this.channel.write(encodeCommand(command), options);
-    const writer = this.spareWriter ?? new ByteWriter();
+    const writer = this.spareWriter ?? new ByteWriter(estimateCommandBytes(command));
     this.spareWriter = undefined;
     writeCommand(writer.reset(), command);
     const result = this.channel.write(writer.view(), options, command);

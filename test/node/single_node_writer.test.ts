@@ -118,6 +118,22 @@ test('a caller who awaits each write, or each read, does not keep timers and I/O
   await store.close();
 });
 
+test('a caller who awaits large batches lets I/O run about once a mebibyte', async () => {
+  const { store } = await startSingleNode(new MemoryDisk());
+  let hasIoRun = true;
+  let [batches, longest] = [0, 0];
+  for (let i = 0; i < 130; i++) {
+    if (hasIoRun) {
+      [hasIoRun, batches] = [false, 0];
+      setImmediate(() => (hasIoRun = true));
+    }
+    await store.batch([{ type: 'put', key: 'k', value: new Uint8Array(64 * 1024) }]);
+    longest = Math.max(longest, ++batches);
+  }
+  await store.close();
+  assert.ok(longest <= 20, `${longest} batches in a row`);
+});
+
 test('a failed write to the log ends the node: nothing is applied, and the outcome is called unknown', async () => {
   const disk = new MemoryDisk();
   const { node, store, ended } = await startSingleNode(disk);

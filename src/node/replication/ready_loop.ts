@@ -44,6 +44,8 @@ import type { StoreClock } from './store_clock.ts';
  * starve timers.
  */
 const TURNS_BETWEEN_IO = 64;
+/** A large write counts as several turns, because a flush needs many rounds of I/O for each memtable. */
+const BYTES_PER_TURN = 16 * 1024;
 /** Reads yield to I/O after this many in a row, for the same reason. */
 const READS_BETWEEN_IO = 512;
 const FORGET_PEER_MS = 5_000;
@@ -141,7 +143,8 @@ export class ReadyLoop {
   }
 
   /** Returns a fast-path write's result. At the turn limit, returns it only after pending I/O. */
-  endTurn<T>(result: T): T | Promise<T> {
+  endTurn<T>(result: T, entryBytes: number): T | Promise<T> {
+    this.#turns += Math.floor(entryBytes / BYTES_PER_TURN);
     if (this.#turns < TURNS_BETWEEN_IO) return result;
     return new Promise((resolve) =>
       this.#options.timers.afterIo(() => {

@@ -232,7 +232,7 @@ export class SingleNodeWriter {
       return proposals.resultOf(index, term, data.length, clock.monotonicMs() + timeoutMs);
     }
     waiters.check();
-    return readyLoop.endTurn(result);
+    return readyLoop.endTurn(result, entry.data.length);
   }
 }
 

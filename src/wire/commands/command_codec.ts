@@ -197,7 +197,7 @@ function readLeaseOrMaintenance(reader: ByteReader, kind: number): PlainCommand 
 }
 
 /** Sizes the writer's buffer, so that it need not grow and copy. */
-function estimateCommandBytes(command: Command): number {
+export function estimateCommandBytes(command: Command): number {
   let size = 2 + MAX_WRITE_ID_BYTES;
   if (command.type === 'write') size += maxOperationBytes(command.operation);
   if (command.type === 'expire') for (const key of command.keys) size += key.length + 8;
