@@ -18,6 +18,7 @@ import type {
   StoredRecord,
   VersionsRequest,
 } from '../record.ts';
+import type { MemoryTail } from './memtable/touch_pages.ts';
 import type { WasmMemory } from './wasm_module.ts';
 
 /** A sorted, immutable source of records: a frozen memtable being flushed. */
@@ -102,6 +103,10 @@ export interface Tree {
    * Must be synchronous.
    */
   mayContain(key: Uint8Array): boolean;
+  /** Returns a key at or above that of every record, or an empty array if the tree is empty. */
+  largestKey?(): Uint8Array;
+  /** Maps a memtable's pages on the thread that flushes, if there is one. Changes no byte. */
+  prefault?(tail: MemoryTail): void;
   scan(request: ScanRequest): MaybePromise<ScanPage>;
   versions(request: VersionsRequest): MaybePromise<ScanPage>;
   flush(run: Run, applied: AppliedState): Promise<void>;
@@ -119,6 +124,8 @@ export interface Tree {
    * be in record order.
    */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
+  /** Called about once a second while no flush is expected. */
+  releaseIdleMemory?(): void;
   stats(): TreeStats;
   /**
    * Called with a CORRUPT error (file and offset) when a read or background work finds damage. May be called

@@ -289,6 +289,19 @@ export function createWasmMemory(initialBytes: number, maximumBytes: number): Wa
   }
 }
 
+/**
+ * Prompts a garbage collection after shared memories of this size were dropped. V8 does not count those, so
+ * it could keep them for hours. It does count an ArrayBuffer, which takes no memory while it is untouched.
+ */
+export function reportUnusedMemory(bytes: number): void {
+  try {
+    new ArrayBuffer(bytes);
+  } catch (error) {
+    // V8 collects garbage before it refuses an allocation, which serves as well.
+    if (!(error instanceof RangeError)) throw error;
+  }
+}
+
 /** Instantiates a build on `memory` and returns its exports. */
 export function instantiateWasm(memory: WasmMemory, build: WasmBuild): WasmExports {
   const abort = (_message: number, _file: number, line: number, column: number): never => {

@@ -1,6 +1,6 @@
 /**
  * Bounds the Raft log. Requests a checkpoint when enough data was applied since the last flush, and truncates
- * entries that neither a restart nor a follower needs.
+ * entries that neither a restart nor a follower needs. Each round also lets the engine return idle memory.
  *
  * Full memtables flush on their own. Checkpoints cover memtables that fill slowly while the log grows
  * (deletes, small overwrites). They also let LSM compaction drop newly compacted history.
@@ -100,6 +100,7 @@ export class Housekeeping {
     if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
       await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
     await this.#truncateLog();
+    engine.releaseIdleMemory();
   }
 
   async #truncateLog(): Promise<void> {

@@ -13,7 +13,6 @@
 
 import type { StorageConfig } from '../../config.ts';
 import { asError, KvError } from '../../errors.ts';
-import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Clock, Ports, Timers } from '../../ports.ts';
 import {
   type AppliedState,
@@ -36,8 +35,11 @@ import { NEWEST, NOT_LOADED, notLoaded, PreloadCache, RECORD_OVERHEAD_BYTES } fr
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, IndexRange, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
+import { IdleMemory } from './idle_memory.ts';
+import { MemtablePrefault } from './memtable_prefault.ts';
 import { MemtableRetention } from './memtable_retention.ts';
 import { SpaceGate } from './space_gate.ts';
+import { WriteLookups } from './write_lookups.ts';
 import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
 /** Number of bytes written between throttle updates. */
@@ -90,11 +92,9 @@ export class StorageEngine implements Engine {
   #active: Memtable;
   /** True from `load` until its entry has been applied. */
   #loading = false;
-  /**
-   * Caches the tree lookups of `checkReadable` by key identity, so that the following writes do not read the
-   * block again. Cleared after each entry.
-   */
-  readonly #preflightCache = new PendingMap<Uint8Array, StoredRecord | undefined>();
+  readonly #lookups: WriteLookups;
+  readonly #prefault: MemtablePrefault;
+  readonly #idleMemory: IdleMemory;
   #compactRevision = 0;
   /** The log index of the last memtable freeze, initially the tree's durable index. */
   #frozenIndex: number;
@@ -122,6 +122,9 @@ export class StorageEngine implements Engine {
     const retention = new MemtableRetention(options.mayRetain ?? (() => false));
     this.#layers = new Layers(pool, ports.timers, retention, shared);
     this.#active = this.#layers.active;
+    this.#lookups = new WriteLookups(tree, this.#layers);
+    this.#prefault = new MemtablePrefault((tail) => tree.prefault?.(tail));
+    this.#idleMemory = new IdleMemory(this.#layers, pool, tree);
     this.#frozenIndex = tree.durable?.index ?? 0;
     this.#queue = new FlushQueue({
       layers: this.#layers,
@@ -167,6 +170,7 @@ export class StorageEngine implements Engine {
   }
 
   at(key: Uint8Array, revision: number): StoredRecord | undefined {
+    if (this.#lookups.isAboveCeiling(key)) return this.#active.at(key, revision);
     return this.#layers.find(key, revision) ?? this.#fromTree(key, revision);
   }
 
@@ -251,19 +255,11 @@ export class StorageEngine implements Engine {
   }
 
   checkReadable(key: Uint8Array): MaybePromise<void> {
-    // The caller may have reused this buffer for a different key.
-    if (this.#preflightCache.size > 0) this.#preflightCache.delete(key);
-    if (!this.#tree.mayContain(key) || this.#layers.has(key)) return undefined;
-    if (this.synchronous && this.#tree.getNow !== undefined) {
-      this.#preflightCache.set(key, this.#tree.getNow(key, NEWEST));
-      return undefined;
-    }
-    const record = this.#tree.get(key, NEWEST);
-    return record instanceof Promise ? record.then(() => undefined) : undefined;
+    return this.#lookups.checkReadable(key);
   }
 
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void {
-    if (this.#preflightCache.size > 0) this.#preflightCache.clear();
+    this.#lookups.forgetRecords();
     this.#shared?.publishRevision(this.#active.largestRevision);
     this.history.applied(this.#active.largestRevision);
     if (this.#loading) {
@@ -321,9 +317,11 @@ export class StorageEngine implements Engine {
     this.#assertUsable();
     await this.#queue.suspend();
     try {
+      this.#lookups.dropCeiling();
       await this.#tree.install(applied, records);
       this.#layers.replaceAll();
       this.#active = this.#layers.active;
+      this.#lookups.reset();
       this.#loading = false;
       this.#loaded.clear();
       this.#compactRevision = 0;
@@ -334,6 +332,10 @@ export class StorageEngine implements Engine {
     } finally {
       this.#queue.resume();
     }
+  }
+
+  releaseIdleMemory(): void {
+    this.#idleMemory.release(this.#clock.monotonicMs());
   }
 
   stats(): EngineStats {
@@ -357,13 +359,15 @@ export class StorageEngine implements Engine {
 
   /** Updates the write throttle from the flush and compaction backlog. */
   #updateThrottle(): void {
+    const nowMs = this.#clock.monotonicMs();
+    this.#prefault.written(this.#active, this.#bytesSinceUpdate, nowMs);
     this.#bytesSinceUpdate = 0;
     const { usedBytes, sizeBytes } = this.#active;
     if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.prepareFreeze();
     const waiting = this.#layers.awaitingFlush.length;
     const own = memtablePressure(waiting, usedBytes / sizeBytes, this.#maxFrozenMemtables);
     const pressure = Math.max(own, this.#tree.pressure ?? 0, this.spaceGate.pressure);
-    this.#throttle.update(pressure, this.#clock.monotonicMs());
+    this.#throttle.update(pressure, nowMs);
   }
 
   #assertUsable(): void {
@@ -371,7 +375,9 @@ export class StorageEngine implements Engine {
   }
 
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
+    this.#lookups.raiseCeiling(this.#active);
     this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);
+    this.#prefault.rotated(this.#active, this.#layers.active);
     this.#active = this.#layers.active;
     this.#frozenIndex = index;
   }
@@ -389,8 +395,8 @@ export class StorageEngine implements Engine {
   }
 
   #fromTree(key: Uint8Array, revision: number): StoredRecord | undefined {
-    if (this.#preflightCache.size > 0 && revision === NEWEST && this.#preflightCache.has(key))
-      return this.#preflightCache.get(key);
+    const kept = revision === NEWEST ? this.#lookups.keptRecord(key) : undefined;
+    if (kept !== undefined) return kept;
     const loaded = this.#loading ? this.#loaded.get(key, revision) : NOT_LOADED;
     if (loaded !== NOT_LOADED) return loaded;
     if (this.#tree.getNow === undefined) throw notLoaded();

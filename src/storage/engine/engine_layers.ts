@@ -38,6 +38,9 @@ export class Layer {
 }
 
 export class Layers {
+  /** Counts of frozen memtables, and of this thread's lookups that a retained memtable has answered. */
+  freezes = 0;
+  retainedHits = 0;
   readonly #pool: MemtablePool;
   readonly #timers: Timers;
   readonly #shared: SharedReads | undefined;
@@ -89,6 +92,7 @@ export class Layers {
     for (let i = 0; i < memtables.length; i++) {
       const record = memtables[i]!.at(key, revision, copiesValue);
       if (record === undefined) continue;
+      if (i >= this.#newestFirst.length) this.retainedHits++;
       if (i > 0 && i === memtables.length - 1) retention.oldestHits++;
       return record;
     }
@@ -128,6 +132,7 @@ export class Layers {
     this.#frozen.push(this.#active);
     this.#active = next;
     this.#isFreezePrepared = false;
+    this.freezes++;
     this.#rebuildList();
   }
 
@@ -144,6 +149,11 @@ export class Layers {
     this.#isFreezePrepared = true;
     this.#retention.adjust(this.#retained.length);
     this.#retainOnly(this.#retention.target - 1);
+  }
+
+  /** Drops the retained memtables, unless there are reader threads, whose hits are not counted. */
+  dropRetained(): void {
+    if (this.#retained.length > 0 && this.#shared === undefined) this.#retainOnly(0);
   }
 
   #retainOnly(count: number): void {

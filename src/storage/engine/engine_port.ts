@@ -154,6 +154,8 @@ export interface Engine extends KvEngine {
   snapshot(): Promise<TreeSnapshot>;
   /** Replaces all data with a snapshot's content. */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
+  /** Returns memory that has not been used for a while. Call about once a second. */
+  releaseIdleMemory(): void;
   stats(): EngineStats;
   /**
    * Called once when a flush fails permanently. The node must then stop. Flushes that fail with NO_SPACE are

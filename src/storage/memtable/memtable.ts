@@ -77,6 +77,12 @@ export class Memtable extends MemtableReads implements Run {
     this.mem.wasm.linkAll();
   }
 
+  /** Returns a copy of the last key, or an empty array if there is none. */
+  largestKey(): Uint8Array {
+    const node = this.mem.wasm.last();
+    return node === 0 ? new Uint8Array(0) : new Uint8Array(this.mem.keyView(node));
+  }
+
   /**
    * Empties the memtable.
    * REQUIRES: no views or handles into it are still in use.

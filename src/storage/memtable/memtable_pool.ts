@@ -9,6 +9,7 @@
  * - Callers hold no views into a memtable after releasing it.
  */
 import { KvError } from '../../errors.ts';
+import { reportUnusedMemory } from '../wasm_module.ts';
 import { Memtable, type MemtableOptions } from './memtable.ts';
 
 /** A memtable that outgrew its soft size by both this factor and this margin is not pooled. */
@@ -76,5 +77,13 @@ export class MemtablePool {
     }
     memtable.reset();
     this.free.push(memtable);
+  }
+
+  /** Discards the idle memtables. */
+  clear(): void {
+    if (this.free.length === 0) return;
+    const bytes = this.pooledBytes;
+    for (const memtable of this.free.splice(0)) this.onDropped(memtable);
+    reportUnusedMemory(bytes);
   }
 }

@@ -16,16 +16,16 @@
 
 import { isCorruptionError, KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
-import {
-  type AppliedState,
-  copyRecord,
-  type MaybePromise,
-  type ScanPage,
-  type ScanRequest,
-  type StoredRecord,
-  type VersionsRequest,
+import type {
+  AppliedState,
+  MaybePromise,
+  ScanPage,
+  ScanRequest,
+  StoredRecord,
+  VersionsRequest,
 } from '../../record.ts';
 import type { Disk } from '../disk/disk.ts';
+import type { MemoryTail } from '../memtable/touch_pages.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import type { CompactionOptions } from './compaction/compaction_picker.ts';
@@ -33,7 +33,7 @@ import { lastLevelFor } from './compaction/compaction_picker.ts';
 import { Compactor } from './compactor.ts';
 import { type DamagedTable, DamageList } from './damage_list.ts';
 import type { TableInfo, TableOptions } from './format/format.ts';
-import { LEVEL_COUNT, Levels, type PlacedTable, totalFileBytes } from './format/levels.ts';
+import { LEVEL_COUNT, Levels, type PlacedTable, spanOf, totalFileBytes } from './format/levels.ts';
 import { type FileNumbers, fileNumberAllocator, InlineRunner, type JobRunner } from './jobs/job_runner.ts';
 import { SharedTables } from './lookup/shared_tables.ts';
 import { RunPins } from './merge/pinned_runs.ts';
@@ -42,6 +42,7 @@ import { TablesSnapshot } from './merge/tables_snapshot.ts';
 import { TableStore } from './table_store.ts';
 import { liveBytesOf, type TablesTreeStats, treeMetrics, treeStats } from './tree_stats.ts';
 import { buildTables } from './writer/record_table_builder.ts';
+import { pagesOf } from './writer/run_pages.ts';
 
 const MIB = 1024 * 1024;
 const BITS_PER_KEY = 10;
@@ -183,6 +184,19 @@ export class TablesTree implements Tree {
 
   mayContain(key: Uint8Array): boolean {
     return this.#store.set.mayContain(key);
+  }
+
+  largestKey(): Uint8Array {
+    const tables = this.#store.levels.all();
+    return tables.length === 0 ? new Uint8Array(0) : spanOf(tables).largestKey;
+  }
+
+  prefault(tail: MemoryTail): void {
+    this.#runner.prefault?.(tail);
+  }
+
+  releaseIdleMemory(): void {
+    this.#runner.stopIfIdle?.();
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
@@ -424,18 +438,4 @@ class StreamFailure extends Error {
   constructor(cause: unknown) {
     super('the source of an install failed', { cause });
   }
-}
-
-const PAGE_RECORDS = 256;
-
-/** Yields a run's records in pages. Copies them, because their views expire at the next iteration. */
-async function* pagesOf(run: Run): AsyncGenerator<StoredRecord[], void, void> {
-  let page: StoredRecord[] = [];
-  for (const record of run.records()) {
-    page.push(copyRecord(record));
-    if (page.length < PAGE_RECORDS) continue;
-    yield page;
-    page = [];
-  }
-  if (page.length > 0) yield page;
 }

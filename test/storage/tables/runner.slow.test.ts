@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import type { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { realPorts } from '../../../src/real_ports.ts';
@@ -24,6 +25,7 @@ import {
 import { WorkerRunner } from '../../../src/storage/tables/jobs/worker_runner.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
+import { createWasmMemory } from '../../../src/storage/wasm_module.ts';
 import { test } from '../../suite.ts';
 import { flushMemtable, keyOf, NEWEST, outcome, records, SMALL_SETTINGS, stateAt } from './tree_lab.ts';
 
@@ -117,6 +119,45 @@ test('both runners do the same work', async () => {
     );
     await worker.close();
     assert.is(await outcome(worker.flush(flushJob(directory, memtableOf(0, 1, 1), 900))), 'CLOSED');
+  });
+});
+
+test('an idle thread stops, one with a job does not, and the next job starts another', async () => {
+  await onRealDisk(async (directory) => {
+    const threads: Worker[] = [];
+    const onWorker = (worker: Worker) => threads.push(worker);
+    process.on('worker', onWorker);
+    const runner = new WorkerRunner();
+    for (const first of [1, 100]) {
+      const flushed = runner.flush(flushJob(directory, memtableOf(0, 1_000, 1), first));
+      for (let call = 0; call < 3; call++) runner.stopIfIdle();
+      assert.is((await flushed)[0]!.fileNumber, first);
+      runner.stopIfIdle();
+      runner.stopIfIdle();
+    }
+    await runner.close();
+    process.off('worker', onWorker);
+    assert.equal(
+      threads.map(({ threadId }) => threadId),
+      [-1, -1],
+    );
+  });
+});
+
+test('prefaulting changes no byte of a memory that is written meanwhile', async () => {
+  await onRealDisk(async (directory) => {
+    const runner = new WorkerRunner();
+    const memory = createWasmMemory(1024 * 1024, 1024 * 1024);
+    const bytes = new Uint8Array(memory.buffer);
+    for (let n = 0; n < 2_000; n++) runner.prefault({ memory, fromByte: 0 });
+    let isDone = false;
+    const flushed = runner.flush(flushJob(directory, memtableOf(0, 1, 1), 1)).finally(() => (isDone = true));
+    for (let round = 0; !isDone; round++) {
+      for (let at = 0; at < bytes.length; at += 4096) assert.is(bytes[at]!++, round % 256);
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+    await flushed;
+    await runner.close();
   });
 });
 

@@ -4,7 +4,7 @@
  * `NodeDisk`.
  *
  * Invariants:
- * - The worker starts with the first job and stops on `close`.
+ * - The worker starts with the first work, and stops on `close` or `stopIfIdle`.
  * - If the worker dies, its jobs and all later ones fail with STORAGE_FAILED. It is not restarted, because
  *   the state of its work is unknown.
  * - If the worker cannot start, jobs run on this thread, and the next job retries the start.
@@ -16,6 +16,7 @@ import { Worker } from 'node:worker_threads';
 import { KvError, messageOf } from '../../../errors.ts';
 import { workerFile } from '../../../foundation/worker_file.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
+import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';
 import { deserializeError, type FromWorker, type ToWorker } from './job_messages.ts';
 import {
@@ -56,6 +57,8 @@ export class WorkerRunner implements JobRunner {
   #fatalError: KvError | undefined;
   #closing = false;
   #lastId = 0;
+  /** Whether a message was sent or received since the last `stopIfIdle`. */
+  #wasBusy = false;
   readonly #jobs = new Map<number, PendingJob>();
 
   constructor(options: WorkerRunnerOptions = {}) {
@@ -79,11 +82,45 @@ export class WorkerRunner implements JobRunner {
     );
   }
 
+  prefault(tail: MemoryTail): void {
+    if (this.#closing || this.#fatalError !== undefined) return;
+    if (this.#worker !== undefined || !this.#lacksCode) this.#tryPrefault(tail);
+    // The next job loads the code again and reports a failure.
+    else loadBundledCode().then(() => this.prefault(tail), ignore);
+  }
+
+  #tryPrefault(tail: MemoryTail): void {
+    try {
+      this.#worker ??= this.#start();
+    } catch {
+      // The writer maps the pages itself, and the next job warns about the missing thread.
+      return;
+    }
+    this.#send({ type: 'prefault', tail });
+  }
+
+  get #lacksCode(): boolean {
+    return this.#script === undefined && bundledCode === undefined;
+  }
+
+  stopIfIdle(): void {
+    const isIdle = !this.#wasBusy && this.#jobs.size === 0;
+    if (isIdle && !this.#closing && this.#fatalError === undefined) {
+      this.#stopWorker();
+      this.#worker = undefined;
+    }
+    this.#wasBusy = false;
+  }
+
+  /** The worker keeps the process alive until it has exited, because `close` waits for that. */
+  #stopWorker(): void {
+    this.#worker?.ref();
+    this.#send({ type: 'close' });
+  }
+
   async close(): Promise<void> {
     this.#closing = true;
-    if (this.#worker === undefined || this.#fatalError !== undefined) return this.#exited;
-    this.#worker.ref();
-    this.#send({ type: 'close' });
+    if (this.#fatalError === undefined) this.#stopWorker();
     await this.#exited;
   }
 
@@ -94,8 +131,7 @@ export class WorkerRunner implements JobRunner {
   ): Promise<TableInfo[]> {
     if (this.#closing) throw new KvError('CLOSED', 'the tree is closed');
     if (this.#fatalError !== undefined) throw this.#fatalError;
-    if (this.#worker === undefined && this.#script === undefined)
-      bundledCode ??= (await import('./job_worker_code.js')).code;
+    if (this.#lacksCode) await loadBundledCode();
     try {
       this.#worker ??= this.#start();
     } catch (error) {
@@ -125,20 +161,25 @@ export class WorkerRunner implements JobRunner {
     this.#hasStarted = false;
     worker.unref();
     worker.on('message', (message: FromWorker) => {
+      if (this.#worker !== worker) return;
       this.#hasStarted = true;
+      this.#wasBusy = true;
       this.#receive(message);
     });
     worker.on('error', (error: unknown) => {
+      // A worker that was stopped has no jobs left.
+      if (this.#worker !== worker) return;
       // Before the first message, an error with a `code` is a Node or OS startup failure, not a job failure.
       const hasCode = typeof error === 'object' && error !== null && 'code' in error;
       if (!this.#hasStarted && hasCode) this.#runPendingInline(error);
       else this.#failAllJobs(error);
     });
+    const earlierExits = this.#exited;
     this.#exited = new Promise((resolve) => {
       worker.on('exit', (code) => {
         const isUnexpected = this.#worker === worker && (!this.#closing || this.#jobs.size > 0);
         if (isUnexpected) this.#failAllJobs(new Error(`it exited with code ${code}`));
-        resolve();
+        resolve(earlierExits);
       });
     });
     return worker;
@@ -153,6 +194,7 @@ export class WorkerRunner implements JobRunner {
   }
 
   #send(message: ToWorker): void {
+    this.#wasBusy = true;
     this.#worker?.postMessage(message);
   }
 
@@ -193,6 +235,12 @@ export class WorkerRunner implements JobRunner {
     else this.#worker?.unref();
   }
 }
+
+async function loadBundledCode(): Promise<void> {
+  bundledCode = (await import('./job_worker_code.js')).code;
+}
+
+function ignore(): void {}
 
 function warnInlineFallback(error: unknown): void {
   const problem = messageOf(error);

@@ -1,0 +1,94 @@
+/** Tests when the engine maps a memtable's pages ahead of the writes, and when it returns idle memory. */
+import * as assert from 'uvu/assert';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import { IDLE_MS } from '../../src/storage/engine/idle_memory.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
+import type { MemoryTail } from '../../src/storage/memtable/touch_pages.ts';
+import { InlineRunner } from '../../src/storage/tables/jobs/job_runner.ts';
+import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
+import { test } from '../suite.ts';
+import { SteppedPorts } from './stepped_ports.ts';
+
+const MIB = 1024 * 1024;
+const VALUE = new Uint8Array(64 * 1024).fill(7);
+const NO_STATE = () => new Uint8Array(0);
+const keyOf = (n: number) => Buffer.from(`\u0001${String(n).padStart(6, '0')}`);
+
+async function createFixture(memtableSizeBytes: number) {
+  const [ports, disk] = [new SteppedPorts(), new MemoryDisk()];
+  const seen = { prefaults: [] as MemoryTail[], stops: 0, discarded: 0 };
+  const runner = Object.assign(new InlineRunner({ disk }), {
+    prefault: (tail: MemoryTail) => void seen.prefaults.push(tail),
+    stopIfIdle: () => void seen.stops++,
+  });
+  const tree = await TablesTree.open({ disk, path: '/tree', ports, runner });
+  const pool = new MemtablePool({ sizeBytes: memtableSizeBytes }, 3, () => seen.discarded++);
+  const config = { memtableSizeBytes, maxFrozenMemtables: 2 };
+  const engine = new StorageEngine({ config, tree, ports, pool, retainsFlushed: true });
+  let revision = 0;
+  const write = async (mebibytes: number, msPerMebibyte: number): Promise<void> => {
+    for (let n = 0; n < 16 * mebibytes; n++) {
+      ports.nowMs += msPerMebibyte / 16;
+      engine.put(keyOf(++revision), VALUE, revision, revision, 1, 0, 0, 0n, 0);
+      engine.afterEntry(revision, 1, NO_STATE);
+      do await ports.step();
+      while (engine.stats().frozenMemtables > 0);
+    }
+  };
+  const wait = async (ms: number, eachSecond = () => {}): Promise<void> => {
+    for (let waitedMs = 0; waitedMs < ms; waitedMs += 1000) {
+      eachSecond();
+      engine.releaseIdleMemory();
+      await ports.advance(1000);
+    }
+  };
+  return { engine, seen, write, wait };
+}
+
+test('fast writes have each new memtable prefaulted once, and only its unused part', async () => {
+  const { engine, seen, write } = await createFixture(8 * MIB);
+  await write(5, 2);
+  assert.is(seen.prefaults.length, 1);
+  assert.ok(seen.prefaults[0]!.fromByte > 4 * MIB);
+  await write(30, 2);
+  assert.is(seen.prefaults.length, 2, 'two memtables take turns');
+  assert.is.not(seen.prefaults[0]!.memory, seen.prefaults[1]!.memory);
+  assert.ok(seen.prefaults[1]!.fromByte < MIB);
+  await engine.close();
+});
+
+test('slow writes get no memory ahead of their data, and no memtable that they filled is prefaulted', async () => {
+  const { engine, seen, write } = await createFixture(8 * MIB);
+  await write(17, 100);
+  await write(17, 2);
+  assert.is(seen.prefaults.length, 0);
+  await engine.close();
+});
+
+test('a retained memtable and the flush thread go half a minute after the last freeze; all data stays', async () => {
+  const { engine, seen, write, wait } = await createFixture(MIB);
+  for (let burst = 0; burst < 3; burst++) {
+    await write(1, 10);
+    await wait(IDLE_MS - 2000);
+  }
+  assert.equal([seen.discarded, seen.stops], [0, 0]);
+  await wait(5000);
+  assert.is(seen.discarded, 1);
+  assert.ok(seen.stops > 0);
+  await write(2, 10);
+  for (let n = 1; n <= 80; n++) assert.is(Buffer.compare(engine.latest(keyOf(n))!.value, VALUE), 0);
+  await engine.close();
+});
+
+test('a retained memtable stays as long as reads hit it', async () => {
+  const { engine, seen, write, wait } = await createFixture(MIB);
+  await write(1.25, 10);
+  await wait(3 * IDLE_MS, () => engine.get(keyOf(1), Number.MAX_SAFE_INTEGER));
+  assert.is(seen.discarded, 0);
+  await wait(IDLE_MS + 3000, () => engine.get(keyOf(20), Number.MAX_SAFE_INTEGER));
+  assert.is(seen.discarded, 1, 'reads of the active memtable do not keep it');
+  await engine.close();
+});
+
+test.run();

@@ -1,0 +1,88 @@
+/** Tests that the shortcuts of a write's lookup skip only what cannot have the key. */
+import * as assert from 'uvu/assert';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
+import { test } from '../suite.ts';
+import { SteppedPorts } from './stepped_ports.ts';
+
+const NO_STATE = () => new Uint8Array(0);
+const keyOf = (name: string) => Buffer.from(`\u0001${name}`);
+
+async function openEngine(disk = new MemoryDisk()) {
+  const ports = new SteppedPorts();
+  const tree = await TablesTree.open({ disk, path: '/tree', ports, settings: { blockCacheBytes: 0 } });
+  const config = { memtableSizeBytes: 1024 * 1024, maxFrozenMemtables: 2 };
+  const engine = new StorageEngine({ config, tree, ports });
+  return {
+    disk,
+    tree,
+    engine,
+    put: (name: string, revision: number) =>
+      engine.put(keyOf(name), new Uint8Array(8), revision, revision, 1, 0, 0, 0n, 0),
+    revisions: (...names: string[]) => names.map((name) => engine.latest(keyOf(name))?.modRevision),
+  };
+}
+
+test('the largest key is found in the active memtable, a frozen one, the tree, and after a restart', async () => {
+  const { disk, engine, put, revisions } = await openEngine();
+  put('m', 1);
+  put('b', 2);
+  assert.equal(revisions('b', 'm', 'ma'), [2, 1, undefined]);
+  const flushed = engine.checkpoint(2, 1, NO_STATE);
+  assert.equal(revisions('b', 'm', 'ma'), [2, 1, undefined]);
+  await flushed;
+  put('a', 3);
+  await engine.checkpoint(3, 1, NO_STATE);
+  await engine.checkpoint(4, 1, NO_STATE);
+  assert.equal(revisions('a', 'm', 'ma'), [3, 1, undefined], 'smaller keys and an empty memtable came later');
+  await engine.close();
+  const reopened = await openEngine(disk);
+  assert.equal(reopened.revisions('a', 'm', 'ma'), [3, 1, undefined]);
+  await reopened.engine.close();
+});
+
+test('keys that a snapshot brings are found, though they are above all earlier ones', async () => {
+  const [source, target] = [await openEngine(), await openEngine()];
+  source.put('z', 5);
+  await source.engine.checkpoint(5, 1, NO_STATE);
+  target.put('a', 1);
+  await target.engine.checkpoint(1, 1, NO_STATE);
+  const snapshot = await source.engine.snapshot();
+  async function* records() {
+    yield await snapshot.next(1024);
+  }
+  await target.engine.install(snapshot.applied, records());
+  assert.equal(target.revisions('a', 'z'), [undefined, 5]);
+  await Promise.all([source.engine.close(), target.engine.close()]);
+});
+
+test('a key that counts up is not looked for in the tree', async () => {
+  const { engine, tree, put, revisions } = await openEngine();
+  put('1', 1);
+  await engine.checkpoint(1, 1, NO_STATE);
+  tree.mayContain = tree.getNow = () => assert.unreachable('the tree was searched') as never;
+  assert.is(engine.checkReadable(keyOf('2')), undefined);
+  put('2', 2);
+  assert.equal(revisions('2', '3'), [2, undefined]);
+  await engine.close();
+});
+
+test('each key of a batch is read from the tree once, and not remembered beyond its entry', async () => {
+  const { engine, tree, put } = await openEngine();
+  const names = ['a', 'b', 'c'];
+  for (const name of names) put(name, 1);
+  await engine.checkpoint(1, 1, NO_STATE);
+  const blocksRead = () => tree.tableStats().cache.cacheMisses;
+  const keys = names.map(keyOf);
+  for (const key of keys) engine.checkReadable(key);
+  for (const key of keys) assert.is(engine.latest(key)?.modRevision, 1);
+  assert.is(blocksRead(), 3);
+  for (const name of names) put(name, 2);
+  engine.afterEntry(2, 1, NO_STATE);
+  await engine.checkpoint(2, 1, NO_STATE);
+  for (const key of keys) assert.is(engine.latest(key)?.modRevision, 2);
+  await engine.close();
+});
+
+test.run();
