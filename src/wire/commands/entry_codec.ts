@@ -55,10 +55,7 @@ export class EntryBuilder {
    */
   finish(timeMs: number): Uint8Array {
     const bytes = this.allocate(this.size);
-    bytes[0] = ENTRY_VERSION;
-    bytes.writeUInt32LE(timeMs % TWO_32, 1);
-    bytes.writeUInt32LE(Math.floor(timeMs / TWO_32), 5);
-    bytes.writeUInt32LE(this.commands.length, COUNT_AT);
+    putHeader(bytes, timeMs, this.commands.length);
     let at = HEADER_BYTES;
     for (const command of this.commands) {
       at = putVarint(bytes, at, command.length);
@@ -108,10 +105,7 @@ export class ReusedEntry {
     const { bytes } = this;
     const limitsBytes = limits === undefined ? 0 : MAX_VARINT_BYTES + limits.length;
     if (HEADER_BYTES + limitsBytes + MAX_VARINT_BYTES + commandBytes > bytes.length) return 0;
-    bytes[0] = ENTRY_VERSION;
-    putU32(bytes, 1, timeMs % TWO_32);
-    putU32(bytes, 5, Math.floor(timeMs / TWO_32));
-    putU32(bytes, COUNT_AT, limits === undefined ? 1 : 2);
+    putHeader(bytes, timeMs, limits === undefined ? 1 : 2);
     let at = HEADER_BYTES;
     if (limits !== undefined) {
       at = putVarint(bytes, at, limits.length);
@@ -151,6 +145,13 @@ export class ReusedEntry {
   viewOf(offset: number, length: number): Uint8Array {
     return new Uint8Array(this.bytes.buffer, offset, length);
   }
+}
+
+function putHeader(bytes: Uint8Array, timeMs: number, count: number): void {
+  bytes[0] = ENTRY_VERSION;
+  putU32(bytes, 1, timeMs % TWO_32);
+  putU32(bytes, 5, Math.floor(timeMs / TWO_32));
+  putU32(bytes, COUNT_AT, count);
 }
 
 function putU32(bytes: Uint8Array, at: number, value: number): void {
