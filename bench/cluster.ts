@@ -105,6 +105,8 @@ export async function comparePeers(
     measured = peers,
   ): Promise<void> {
     const rounds = measured.map((): Round[] => []);
+    // An unreported round, as in the embedded cases: new processes compile their code and map their memory.
+    for (const peer of measured) await loadRound(callers, options.seconds, operation(peer));
     for (let round = 0; round < options.rounds; round++) {
       for (const [i, peer] of measured.entries())
         rounds[i]!.push(await loadRound(callers, options.seconds, operation(peer)));
