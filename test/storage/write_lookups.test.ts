@@ -85,4 +85,18 @@ test('each key of a batch is read from the tree once, and not remembered beyond 
   await engine.close();
 });
 
+test('an absent key that passes the filter is searched in the tree once', async () => {
+  const { engine, tree, put } = await openEngine();
+  put('z', 1);
+  await engine.checkpoint(1, 1, NO_STATE);
+  let searches = 0;
+  tree.mayContain = () => true;
+  tree.getNow = () => void searches++;
+  const keys = ['a', 'b'].map(keyOf);
+  for (const key of keys) engine.checkReadable(key);
+  for (const key of keys) assert.is(engine.latest(key), undefined);
+  assert.is(searches, 2);
+  await engine.close();
+});
+
 test.run();

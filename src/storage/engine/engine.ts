@@ -395,8 +395,8 @@ export class StorageEngine implements Engine {
   }
 
   #fromTree(key: Uint8Array, revision: number): StoredRecord | undefined {
-    const kept = revision === NEWEST ? this.#lookups.keptRecord(key) : undefined;
-    if (kept !== undefined) return kept;
+    const kept = revision === NEWEST ? this.#lookups.keptRecord(key) : NOT_LOADED;
+    if (kept !== NOT_LOADED) return kept;
     const loaded = this.#loading ? this.#loaded.get(key, revision) : NOT_LOADED;
     if (loaded !== NOT_LOADED) return loaded;
     if (this.#tree.getNow === undefined) throw notLoaded();

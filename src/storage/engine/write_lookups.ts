@@ -3,17 +3,17 @@
  *
  * - A key above every key of the tree and the frozen memtables can only be in the active memtable. Sorted
  *   loads and keys that count up therefore search nothing else.
- * - The record that `checkReadable` has read from the tree is kept for the write that follows.
+ * - `checkReadable` caches the tree's answer, also a miss, for the write that follows.
  *
  * Invariants:
  * - The ceiling, if known, is at or above every key outside the active memtable.
- * - Records are kept by the identity of the key's array, and only until the end of the next entry.
+ * - The cache compares keys by identity. The engine clears it after each entry.
  */
 import { compareKeys, type MaybePromise, type StoredRecord } from '../../record.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import type { Tree } from '../tree.ts';
 import type { Layers } from './engine_layers.ts';
-import { NEWEST } from './engine_load.ts';
+import { NEWEST, NOT_LOADED } from './engine_load.ts';
 
 export class WriteLookups {
   readonly #tree: Tree;
@@ -22,7 +22,7 @@ export class WriteLookups {
   /** Most entries write one key, which needs no map. */
   #firstKey: Uint8Array | undefined;
   #firstRecord: StoredRecord | undefined;
-  #laterRecords: Map<Uint8Array, StoredRecord> | undefined;
+  #laterRecords: Map<Uint8Array, StoredRecord | undefined> | undefined;
 
   /** REQUIRES: no memtable is frozen. */
   constructor(tree: Tree, layers: Layers) {
@@ -64,21 +64,21 @@ export class WriteLookups {
       const record = tree.get(key, NEWEST);
       return record instanceof Promise ? record.then(() => undefined) : undefined;
     }
-    const record = tree.getNow(key, NEWEST);
-    if (record !== undefined) this.#keep(key, record);
+    this.#keep(key, tree.getNow(key, NEWEST));
     return undefined;
   }
 
-  /** Returns the key's newest record in the tree, if `checkReadable` has read it. */
-  keptRecord(key: Uint8Array): StoredRecord | undefined {
-    return key === this.#firstKey ? this.#firstRecord : this.#laterRecords?.get(key);
+  /** Returns what the tree answered to `checkReadable`, or NOT_LOADED if it was not asked. */
+  keptRecord(key: Uint8Array): StoredRecord | undefined | typeof NOT_LOADED {
+    if (key === this.#firstKey) return this.#firstRecord;
+    return this.#laterRecords?.has(key) ? this.#laterRecords.get(key) : NOT_LOADED;
   }
 
   forgetRecords(): void {
     this.#firstKey = this.#firstRecord = this.#laterRecords = undefined;
   }
 
-  #keep(key: Uint8Array, record: StoredRecord): void {
+  #keep(key: Uint8Array, record: StoredRecord | undefined): void {
     if (this.#firstKey === undefined) {
       this.#firstKey = key;
       this.#firstRecord = record;
