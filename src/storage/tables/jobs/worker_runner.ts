@@ -83,19 +83,15 @@ export class WorkerRunner implements JobRunner {
   }
 
   prefault(tail: MemoryTail): void {
-    if (this.#closing || this.#fatalError !== undefined) return;
-    if (this.#worker !== undefined || !this.#lacksCode) this.#tryPrefault(tail);
-    // The next job loads the code again and reports a failure.
-    else loadBundledCode().then(() => this.prefault(tail), ignore);
+    this.#sendPrefault(tail).catch(() => {
+      // Without a worker the writer maps the pages itself. The next job retries the start and reports it.
+    });
   }
 
-  #tryPrefault(tail: MemoryTail): void {
-    try {
-      this.#worker ??= this.#start();
-    } catch {
-      // The writer maps the pages itself, and the next job warns about the missing thread.
-      return;
-    }
+  async #sendPrefault(tail: MemoryTail): Promise<void> {
+    if (this.#lacksCode) await loadBundledCode();
+    if (this.#closing || this.#fatalError !== undefined) return;
+    this.#worker ??= this.#start();
     this.#send({ type: 'prefault', tail });
   }
 
@@ -239,8 +235,6 @@ export class WorkerRunner implements JobRunner {
 async function loadBundledCode(): Promise<void> {
   bundledCode = (await import('./job_worker_code.js')).code;
 }
-
-function ignore(): void {}
 
 function warnInlineFallback(error: unknown): void {
   const problem = messageOf(error);
