@@ -1,6 +1,6 @@
 /**
  * Has another thread map a new memtable's pages while writes are fast. The first write to each page would
- * otherwise stall the writer in the kernel, for a sixth of the time of a bulk load.
+ * otherwise stall the writer in a page fault.
  *
  * Invariants: a memtable is prefaulted at most once, and a slow writer's memory grows only with its data.
  */
@@ -13,7 +13,7 @@ const FAST_WINDOW_MS = 32;
 
 export class MemtablePrefault {
   readonly #prefault: (tail: MemoryTail) => void;
-  /** Memtables that were prefaulted, or filled before. */
+  /** Memtables whose pages are already mapped, by a prefault or by earlier writes. */
   readonly #mapped = new WeakSet<Memtable>();
   #windowBytes = 0;
   #windowStartMs = Number.NEGATIVE_INFINITY;

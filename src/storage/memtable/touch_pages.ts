@@ -1,6 +1,6 @@
 /**
  * Makes the operating system map the pages of a shared memory, without changing a byte. Another thread may
- * write to the memory meanwhile, because atomically replacing a zero by a zero loses no write.
+ * write to the memory meanwhile. A compare-and-swap of zero with zero cannot overwrite its data.
  */
 import type { WasmMemory } from '../wasm_module.ts';
 

@@ -323,7 +323,7 @@ export class SegmentSpace {
         const step = this.#stepSize(wanted - available);
         return () => this.#extend(current, Math.min(step, segmentSizeBytes - current.zeroedEnd));
       }
-      // A spare that needs few zeros is created early: its directory sync can outlast many large appends.
+      // Create the spare early if appends are large. They could fill the segment during its directory sync.
       const leadBytes = Math.max(preallocateBytes, this.#appendsAreLarge() ? segmentSizeBytes / 2 : 0);
       if (segmentSizeBytes - current.end >= leadBytes) return undefined;
     }
