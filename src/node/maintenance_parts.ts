@@ -1,12 +1,13 @@
 /**
  * Wires up the maintenance components: the service (maintenance_service.ts), the leader's background tasks
- * (leader_duties.ts, maintenance_duties.ts) and the disk reserve (disk_reserve.ts).
+ * (leader_duties.ts, maintenance_duties.ts), housekeeping and the disk reserve (disk_reserve.ts).
  */
 
 import { asCluster } from '../wire/commands/as_user.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
 import { ArchiveHold } from './background/archive_hold.ts';
 import { ClusterSpace } from './background/cluster_space.ts';
+import { FollowerRetention, Housekeeping, type HousekeepingOptions } from './background/housekeeping.ts';
 import { LeaderDuties, type LeaderDutiesOptions } from './background/leader_duties.ts';
 import { MaintenanceDuties } from './background/maintenance_duties.ts';
 import { MemberStatuses } from './background/member_statuses.ts';
@@ -16,6 +17,7 @@ import { type MaintenanceOptions, MaintenanceService } from './calls/maintenance
 import type { Membership } from './calls/membership.ts';
 import { QuotaCounter } from './calls/quota_counter.ts';
 import { LogPages } from './calls/reads/log_pages.ts';
+import { AppliedStateBackup, backUpAppliedState } from './directory/applied_state_backup.ts';
 import { DiskReserve } from './directory/disk_reserve.ts';
 import type { NodeStorage } from './directory/node_storage.ts';
 import { makeMemberDuties } from './member_duties.ts';
@@ -120,6 +122,22 @@ export function makeLeaderDuties(
     spareBytes: () => wiring.diskReserve.spareBytes,
     propose: (command) => readyLoop.propose(command, clock.monotonicMs() + config.node.requestTimeoutMs),
     warn: (message, error) => logger.warn(message, { error }),
+  });
+}
+
+export function makeHousekeeping(
+  { disk, path, config }: NodeOptions,
+  { engine, log }: NodeStorage,
+  { raft, applier, snapshots }: ReplicationParts,
+  wiring: Pick<HousekeepingOptions, 'isLowOnSpace' | 'archivedUpTo' | 'onFailure'>,
+): Housekeeping {
+  const backup = new AppliedStateBackup(disk, path);
+  const retention = new FollowerRetention();
+  return new Housekeeping({
+    ...{ ...wiring, engine, log, applier },
+    config: config.storage,
+    followersNeedAfter: () => retention.lowest(raft, snapshots.latest()?.index ?? 0),
+    beforeCut: (index, applied) => backUpAppliedState(backup, applier.appliedConfiguration, index, applied),
   });
 }
 

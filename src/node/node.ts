@@ -10,7 +10,7 @@ import type { TimerHandle } from '../ports.ts';
 import { hasNoPeers, removedMembers } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';
 import { PEER_STATUS } from '../wire/peer_codec.ts';
-import { FollowerRetention, Housekeeping } from './background/housekeeping.ts';
+import type { Housekeeping } from './background/housekeeping.ts';
 import type { LeaderDuties } from './background/leader_duties.ts';
 import type { MaintenanceDuties } from './background/maintenance_duties.ts';
 import type { Repair } from './background/repair.ts';
@@ -19,7 +19,6 @@ import { handOver } from './calls/hand_over.ts';
 import { KvService } from './calls/kv_service.ts';
 import { Membership } from './calls/membership.ts';
 import { Watches } from './calls/reads/watches.ts';
-import { AppliedStateBackup, backUpAppliedState } from './directory/applied_state_backup.ts';
 import type { DiskReserve } from './directory/disk_reserve.ts';
 import { EpochRecord } from './directory/epoch_record.ts';
 import type { Identity } from './directory/identity.ts';
@@ -29,6 +28,7 @@ import { asStorageError } from './directory/storage_error.ts';
 import {
   makeDiskReserve,
   makeFeatureGate,
+  makeHousekeeping,
   makeLeaderDuties,
   makeMaintenance,
   makeRepair,
@@ -102,7 +102,7 @@ export class KvorumNode {
     this.#options = options;
     this.#storage = storage;
     const { config, ports, logger } = options;
-    const { engine, log, stateMachine, identity } = storage;
+    const { engine, stateMachine, identity } = storage;
     const nowMs = (): number => ports.clock.monotonicMs();
     const fail = (error: unknown): void => this.#replication.readyLoop.fail(error);
     const replication = new ReplicationParts(options, storage, {
@@ -165,19 +165,10 @@ export class KvorumNode {
       void replication.applier.pause();
     }
     const pinnedRevisions = new PinnedRevisions(nowMs);
-    const backup = new AppliedStateBackup(options.disk, options.path);
-    const retention = new FollowerRetention();
     this.#diskReserve = makeDiskReserve(options, storage, replication);
-    this.#housekeeping = new Housekeeping({
-      engine,
-      log,
-      applier: replication.applier,
-      config: config.storage,
+    this.#housekeeping = makeHousekeeping(options, storage, replication, {
       isLowOnSpace: () => this.#diskReserve.released,
-      followersNeedAfter: () => retention.lowest(raft, replication.snapshots.latest()?.index ?? 0),
       archivedUpTo: () => maintenance.hold.retainAfterIndex(),
-      beforeCut: (index, applied) =>
-        backUpAppliedState(backup, replication.applier.appliedConfiguration, index, applied),
       onFailure: (error) => this.#housekeepingFailed(error),
     });
     this.#duties = makeLeaderDuties(options, storage, replication, {
@@ -277,6 +268,7 @@ export class KvorumNode {
         if (this.#replication.readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks)
           this.#stallCount++;
         this.#replication.readyLoop.tick();
+        if (this.#housekeeping.isDueEarly) this.#keepHouse();
       }),
       timers.every(SWEEP_MS, () => this.#sweep()),
       timers.every(DUTY_INTERVAL_MS, () => {
@@ -293,7 +285,7 @@ export class KvorumNode {
         // Poll for free space, so that NO_SPACE clears even without writes.
         if (this.#replication.health.state === 'NO_SPACE') this.#replication.health.hasSpace(0);
         snapshots.sweep(this.#diskReserve.released);
-        if (!snapshots.installing && this.#repair.blocked === undefined) this.#housekeeping.run();
+        this.#keepHouse();
       }),
     );
     this.#replication.readyLoop.schedule();
@@ -345,6 +337,12 @@ export class KvorumNode {
       this.#time.broadcast();
     } else this.#replication.proposals.rejectQueued(this.service.notLeader());
     this.#replication.waiters.check();
+  }
+
+  #keepHouse(): void {
+    const { readyLoop, snapshots } = this.#replication;
+    if (!readyLoop.failed && !snapshots.installing && this.#repair.blocked === undefined)
+      this.#housekeeping.run();
   }
 
   #housekeepingFailed(error: unknown): void {

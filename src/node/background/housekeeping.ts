@@ -80,6 +80,16 @@ export class Housekeeping {
     );
   }
 
+  /**
+   * True if a single node has flushed since the last round. A round right then lets the log reuse its files
+   * before it needs new ones. With other members, rounds also measure how long a follower has been silent.
+   */
+  get isDueEarly(): boolean {
+    const { engine, applier } = this.#options;
+    const hasFlushed = (engine.durable?.index ?? 0) !== this.#durableIndex;
+    return hasFlushed && applier.appliedConfiguration.members.length <= 1;
+  }
+
   /** Resolves when the current round, if any, has finished. */
   idle(): Promise<void> {
     return this.#idle;

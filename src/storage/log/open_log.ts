@@ -7,7 +7,7 @@ import { Replay } from './recovery/replay.ts';
 import { DurableMark } from './segments/durable_mark.ts';
 import { encodeHeader } from './segments/format.ts';
 import type { Segment } from './segments/segment.ts';
-import { createSegmentFile } from './writer/segment_space.ts';
+import { createSegmentFile, removeRecycledFiles } from './writer/segment_files.ts';
 
 export interface OpenedLog {
   readonly replay: Replay;
@@ -34,6 +34,7 @@ export async function openLog(disk: Disk, path: string, ports: Ports): Promise<O
   const files = await openSegmentFiles(disk, path, 'open');
   try {
     const image = await readLog(files, path, mark.place);
+    await removeRecycledFiles(disk, path);
     await repairLog(disk, path, image);
     if (image.segments.length > 0) {
       // A previous process may have created a segment without syncing the directory.
@@ -66,7 +67,7 @@ async function createLog(disk: Disk, path: string, ports: Ports): Promise<Segmen
     segment.seed,
   );
   segment.file.writeSync([header], 0);
-  segment.zeroedEnd = header.byteLength;
+  segment.allocatedEnd = header.byteLength;
   await segment.file.sync();
   await disk.syncDirectory(path);
   return segment;

@@ -197,6 +197,39 @@ test('large appends are written past the preallocated zeros, and a crash at any 
   }
 });
 
+test('a crash at any operation of a log that recycles its segments loses nothing, and revives no stale entry', async () => {
+  const options = { segmentSizeBytes: 12_000, preallocateBytes: 512 };
+  const run = async (disk: MemoryDisk, witness: DurabilityOracle): Promise<void> => {
+    const log = await openLog(disk, options);
+    for (let i = 1; i <= 44; i++) {
+      // Equal sizes put stale records exactly where recovery expects the next one.
+      await witness.append(log, { term: i, vote: 1, commit: 0 }, entries(i, i, i, 2000));
+      if (i % 4 !== 0) continue;
+      witness.start = i - 2;
+      await log.cut(i - 2);
+    }
+    await log.close();
+  };
+  const clean = new MemoryDisk();
+  await run(clean, new DurabilityOracle());
+  assert.ok(clean.counts.get('rename')! >= 10, 'five segments were recycled');
+  for (let at = 1; at <= clean.operations; at++) {
+    for (const rule of LOSS_RULES) {
+      const disk = new MemoryDisk();
+      const witness = new DurabilityOracle();
+      disk.crashAt(at);
+      await run(disk, witness).catch((error: unknown) => assert.instance(error, KvError));
+      await settle();
+      disk.crash(rule, seeded(at));
+      const log = await openLog(disk, options).catch((error: unknown) => {
+        throw new Error(`${rule} at ${at}: ${String(error)}`);
+      });
+      witness.check(log, `${rule} at ${at}`);
+      assert.ok((await disk.list(LOG_PATH)).every((name) => name.endsWith('.log')));
+    }
+  }
+});
+
 test('crashes of crashes: recovery itself may be cut off anywhere', async () => {
   const total = await countOperations();
   const random = seeded(7);

@@ -73,6 +73,28 @@ test('an entry that was refused at once for want of room never turns up again', 
   assert.is((await openLog(disk, LARGE_SEGMENTS)).lastIndex(), 20);
 });
 
+test('small unsynced appends extend the file in steps, and wait if the disk has no room for the next one', async () => {
+  const disk = new MemoryDisk();
+  const ports = new VirtualPorts();
+  const options = { segmentSizeBytes: 4 * MIB, preallocateBytes: MIB, durability: 'os', ports } as const;
+  const log = await openLog(disk, options);
+  for (let i = 1; i <= 500; i++) await log.append(undefined, [entry(i, 1, 1000)], true);
+  const [name] = await disk.list(LOG_PATH);
+  assert.is((await disk.readFile(`${LOG_PATH}/${name}`)).length, 4 * 128 * 1024);
+  disk.takeRoom(5000);
+  while (log.tryAppendSync(entry(log.lastIndex() + 1, 1, 1000)));
+  assert.is(log.lastIndex(), 504, 'what fits into the last step');
+  const waiting = log.append(undefined, [entry(505, 1, 1000)], true);
+  assert.instance(waiting, Promise);
+  await ports.advance(2000);
+  disk.giveRoom();
+  await ports.advance(2000);
+  await waiting;
+  await log.close();
+  assert.equal(await verifyLog(disk, LOG_PATH), []);
+  assert.is((await openLog(disk, options)).lastIndex(), 505);
+});
+
 test('a disk that copies on write and has no room even for what was taken ahead is waited for as well', async () => {
   const disk = new MemoryDisk();
   disk.copyOnWrite = true;

@@ -306,8 +306,8 @@ export async function removeFile(disk: Disk, directory: string, path: string, fi
 
 async function zeroTail(segment: Segment): Promise<void> {
   const zeros = new Uint8Array(COPY_BYTES);
-  for (let at = segment.end; at < segment.zeroedEnd; at += COPY_BYTES) {
-    await segment.file.write([zeros.subarray(0, Math.min(COPY_BYTES, segment.zeroedEnd - at))], at);
+  for (let at = segment.end; at < segment.allocatedEnd; at += COPY_BYTES) {
+    await segment.file.write([zeros.subarray(0, Math.min(COPY_BYTES, segment.allocatedEnd - at))], at);
   }
   await segment.file.sync();
 }

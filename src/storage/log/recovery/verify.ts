@@ -46,7 +46,8 @@ export async function verifyLog(
       return [{ file: torn.path, offset: torn.offset, problem: torn.problem, severity: 'tornTail' }];
     }
     // A log that replays fully is undamaged. Otherwise check each segment to find all damage.
-    if (found.length > 0) for (const file of files) await checkSegment(file, found);
+    if (found.length > 0)
+      for (const [i, file] of files.entries()) await checkSegment(file, files[i + 1], found);
     return found.sort((a, b) => (a.file === b.file ? a.offset - b.offset : a.file < b.file ? -1 : 1));
   } finally {
     await closeAll(files);
@@ -63,7 +64,17 @@ function damageOf(error: KvError): LogDamage {
   };
 }
 
-async function checkSegment(segment: SegmentFile, found: LogDamage[]): Promise<void> {
+/** Returns the offset at which the next header says that a segment ends. Stale records may follow it. */
+function endOf({ header }: SegmentFile, following: SegmentFile | undefined): number {
+  if (typeof header !== 'object' || typeof following?.header !== 'object') return Number.POSITIVE_INFINITY;
+  return following.header.position - header.position;
+}
+
+async function checkSegment(
+  segment: SegmentFile,
+  following: SegmentFile | undefined,
+  found: LogDamage[],
+): Promise<void> {
   const { path, file, name, header } = segment;
   const report = (offset: number, problem: string): void => {
     if (!found.some((damage) => damage.file === path && damage.offset === offset)) {
@@ -74,8 +85,8 @@ async function checkSegment(segment: SegmentFile, found: LogDamage[]): Promise<v
   if (header === 'damaged') report(0, 'damaged segment header');
   else if (header === 'blank' && (await reader.nextValid(HEADER_BYTES, -1)) >= 0)
     report(0, 'blank segment header');
-  let offset = HEADER_BYTES;
-  for (;;) {
+  const end = endOf(segment, following);
+  for (let offset = HEADER_BYTES; offset !== end; ) {
     const record = reader.peek(offset) ?? (await reader.at(offset));
     if (record.type === 'record') {
       offset += record.sizeBytes;

@@ -36,3 +36,12 @@ export function asOpenError(error: unknown): KvError {
   }
   return storageFailed(error);
 }
+
+/** Awaits a sync. Even NO_SPACE becomes a permanent failure. */
+export async function awaitSync(sync: Promise<void>): Promise<void> {
+  try {
+    await sync;
+  } catch (error) {
+    throw syncFailed(error);
+  }
+}

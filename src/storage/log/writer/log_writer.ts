@@ -88,8 +88,7 @@ export class LogWriter implements SealableLog {
       if (position >= this.#markAtPosition) void this.markDurable();
     };
     this.#seal = new IdleSeal(this, options.ports.timers);
-    const syncZeros = options.durability === 'fsync';
-    this.space = new SegmentSpace({ ...options, syncZeros }, current, () => this.drain(), fail);
+    this.space = new SegmentSpace(options, current, () => this.drain(), fail);
     this.#obsolete = new ObsoleteSegments(options.disk, options.path, this.space);
   }
 
@@ -276,12 +275,12 @@ export class LogWriter implements SealableLog {
     if (outcome !== 'written') {
       this.#isTorn = outcome === 'torn';
       this.#commitPending ||= withCommit;
-      this.space.onNoSpace(segment.end + total <= segment.zeroedEnd);
+      this.space.onNoSpace(segment.end + total <= segment.allocatedEnd);
       return false;
     }
     recordWritten(this.#state, entries, segment.endPosition + (withCommit ? HARD_STATE_BYTES : 0));
     segment.end += total;
-    if (segment.end > segment.zeroedEnd) segment.zeroedEnd = segment.end;
+    if (segment.end > segment.allocatedEnd) segment.allocatedEnd = segment.end;
     this.space.appended(total);
     this.#bytesSinceCommit = withCommit ? 0 : this.#bytesSinceCommit + bytes;
     if (segment.availableBytes < this.#options.preallocateBytes) this.space.preallocate();
@@ -414,6 +413,8 @@ export class LogWriter implements SealableLog {
     this.#tryWriteControl({ kind: KIND_CLOSE, index: 0, term: 0, data: NO_DATA }, true);
     await this.commit.durable();
     await this.markDurable();
+    await this.space.stop();
+    await this.space.trim().catch((error: unknown) => this.fail(error));
     if (this.failure !== undefined) throw this.failure;
   }
 

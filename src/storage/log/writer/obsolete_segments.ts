@@ -1,5 +1,5 @@
 /**
- * Deletes segments that are no longer part of the log.
+ * Deletes or recycles segments that are no longer part of the log.
  *
  * Invariants:
  * - Segments are removed oldest first, and each removal is durable before the next, so a crash leaves no gap.
@@ -33,7 +33,8 @@ export class ObsoleteSegments {
     try {
       for (let segment = this.#segments[0]; segment !== undefined; segment = this.#segments[0]) {
         await this.#space.release(segment);
-        await removeFile(this.#disk, this.#path, segment.file.path, segment.file);
+        if (this.#space.recycles) await this.#space.files.keep(segment);
+        else await removeFile(this.#disk, this.#path, segment.file.path, segment.file);
         this.#segments.shift();
       }
     } catch (error) {
@@ -43,5 +44,6 @@ export class ObsoleteSegments {
 
   async close(): Promise<void> {
     for (const segment of this.#segments) await segment.file.close();
+    await this.#space.files.clear();
   }
 }

@@ -3,10 +3,10 @@
  * segment.
  *
  * If appends are large or unsynced and the disk has ample space, zeroing costs more than it saves. Appends
- * then extend the file past `zeroedEnd`.
+ * then extend the file past `allocatedEnd`, and obsolete segments are recycled.
  *
  * Invariants:
- * - Zeroing never overlaps an append. Zeros go past `zeroedEnd`, and appends go there only while that segment
+ * - Zeroing never overlaps an append. Zeros go past `allocatedEnd`, and appends go there only while that segment
  *   is not being zeroed.
  * - A spare segment's directory entry is durable before the segment is used.
  * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
@@ -15,9 +15,11 @@
 import { exponentialBounds, Histogram } from '../../../observability/metrics/instruments.ts';
 import type { Ports, TimerHandle } from '../../../ports.ts';
 import type { Disk } from '../../disk/disk.ts';
-import { HEADER_BYTES, segmentName } from '../segments/format.ts';
-import { Segment } from '../segments/segment.ts';
-import { isNoSpace, syncFailed } from '../segments/storage_failure.ts';
+import { HEADER_BYTES } from '../segments/format.ts';
+import type { Segment } from '../segments/segment.ts';
+import { awaitSync, isNoSpace } from '../segments/storage_failure.ts';
+import type { Durability } from './batch.ts';
+import { SegmentFiles } from './segment_files.ts';
 
 const RETRY_MS = 1000;
 /** Poll interval for callers that wait for space while no preallocation runs, as during a reset. */
@@ -30,6 +32,13 @@ const RESERVE_BYTES = 64 * 1024;
 const LARGE_APPEND_BYTES = 64 * 1024;
 /** With this much free space, the disk is assumed not to fill up before the next check a second later. */
 const AMPLE_FREE_BYTES = 256 * 1024 * 1024;
+/** Recycling holds on to this many segments at most, and leaves ample space beside them. */
+const RECYCLING_SEGMENTS = 8;
+/**
+ * Small unsynced appends extend the file by this many zeros at a time. The kernel then allocates their pages
+ * together, which costs less than writing the bytes twice.
+ */
+const PADDING_BYTES = 128 * 1024;
 /** Bytes that may be appended between clock reads. Must be far below `AMPLE_FREE_BYTES`. */
 const CLOCK_CHECK_BYTES = 1024 * 1024;
 /** Histogram buckets from 256 bytes to 16 MiB. */
@@ -41,14 +50,14 @@ export interface SpaceOptions {
   readonly ports: Ports;
   readonly segmentSizeBytes: number;
   readonly preallocateBytes: number;
-  /** Sync the zeros, so that a later fdatasync has no metadata to write. */
-  readonly syncZeros: boolean;
+  readonly durability: Durability;
 }
 
 export class SegmentSpace {
   /** Space reserved for hard states, so that elections still work when entries no longer fit. */
   readonly reserveBytes: number;
   spare: Segment | undefined;
+  readonly files: SegmentFiles;
   #current: Segment;
   #nextSequence: number;
   #wantedBytes = 0;
@@ -74,6 +83,7 @@ export class SegmentSpace {
   #averageAppendBytes = 0;
   readonly #largeBytes: number;
   readonly #stepBytes: number;
+  readonly #paddingBytes: number;
   readonly #options: SpaceOptions;
   readonly #onSpace: () => void;
   readonly #onFailure: (error: unknown) => void;
@@ -90,9 +100,11 @@ export class SegmentSpace {
     this.#nextSequence = current.sequence + 1;
     this.#onSpace = onSpace;
     this.#onFailure = onFailure;
+    this.files = new SegmentFiles(options, onFailure);
     this.#stepBytes = Math.max(1024, Math.min(MAX_STEP_BYTES, Math.floor(preallocateBytes / 4)));
     // Without an fdatasync per append, zeros only reserve space, so treat every append as large.
-    this.#largeBytes = options.syncZeros ? Math.min(LARGE_APPEND_BYTES, preallocateBytes) : 0;
+    this.#largeBytes = options.durability === 'fsync' ? Math.min(LARGE_APPEND_BYTES, preallocateBytes) : 0;
+    this.#paddingBytes = options.durability === 'os' ? Math.min(PADDING_BYTES, preallocateBytes) : 0;
     this.reserveBytes = Math.floor(Math.min(RESERVE_BYTES, preallocateBytes / 4, segmentSizeBytes / 8));
   }
 
@@ -189,7 +201,31 @@ export class SegmentSpace {
     if (current.end + bytes > this.#options.segmentSizeBytes) return false;
     if (!this.#appendsAreLarge() || !this.hasAmpleSpace(bytes)) return false;
     this.#spaceLeftBytes -= bytes;
+    return 2 * bytes > this.#paddingBytes || this.#pad(current, current.end + bytes);
+  }
+
+  /** Writes zeros up to the first multiple of the padding from `end` on. Returns false on a full disk. */
+  #pad(segment: Segment, end: number): boolean {
+    const padded = Math.min(
+      Math.ceil(end / this.#paddingBytes) * this.#paddingBytes,
+      this.#options.segmentSizeBytes,
+    );
+    if (padded <= segment.allocatedEnd) return true;
+    try {
+      segment.file.writeSync([ZEROS.subarray(0, padded - segment.allocatedEnd)], segment.allocatedEnd);
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+      this.onNoSpace(false);
+      return false;
+    }
+    segment.allocatedEnd = padded;
     return true;
+  }
+
+  /** True if the next obsolete segment should be kept for reuse. */
+  get recycles(): boolean {
+    const heldBytes = RECYCLING_SEGMENTS * this.#options.segmentSizeBytes;
+    return !this.#stopped && this.files.canKeep && this.skipsZeros(heldBytes);
   }
 
   /** Requests space for a pending append of `bytes`. */
@@ -251,6 +287,23 @@ export class SegmentSpace {
     await this.#work;
   }
 
+  /**
+   * Truncates the stale records of recycled segments, which the next start would take for a torn write.
+   * REQUIRES: `stop` has resolved, and nothing more is appended.
+   */
+  async trim(): Promise<void> {
+    for (const segment of [this.#current, this.spare]) {
+      if (!segment?.isRecycled) continue;
+      try {
+        await segment.file.truncate(segment.end);
+      } catch (error) {
+        // Recovery truncates them instead.
+        if (!isNoSpace(error)) throw error;
+      }
+      await awaitSync(segment.file.sync());
+    }
+  }
+
   resume(current: Segment): void {
     this.#current = current;
     this.#stopped = false;
@@ -265,11 +318,12 @@ export class SegmentSpace {
    * full.
    */
   async create(): Promise<Segment> {
-    const { disk, path, ports, preallocateBytes, segmentSizeBytes } = this.#options;
-    const segment = await createSegmentFile(disk, path, this.#nextSequence, ports);
+    const { disk, path, preallocateBytes, segmentSizeBytes } = this.#options;
+    const segment = await this.files.next(this.#nextSequence);
     try {
       await awaitSync(disk.syncDirectory(path));
-      await this.#extend(segment, Math.min(preallocateBytes, segmentSizeBytes, this.#stepBytes));
+      if (!segment.isRecycled)
+        await this.#extend(segment, Math.min(preallocateBytes, segmentSizeBytes, this.#stepBytes));
     } catch (error) {
       if (isNoSpace(error)) {
         await segment.file.close();
@@ -315,13 +369,13 @@ export class SegmentSpace {
     const wanted = this.#wantedBytes > 0 ? this.#wantedBytes + this.reserveBytes : 0;
     const fitsCurrent = current.end + wanted <= segmentSizeBytes;
     const available = current.availableBytes;
-    if (current.zeroedEnd < segmentSizeBytes && fitsCurrent) {
+    if (current.allocatedEnd < segmentSizeBytes && fitsCurrent) {
       if (
         available < wanted ||
         (available + this.#stepBytes <= preallocateBytes && !this.#appendsAreLarge())
       ) {
         const step = this.#stepSize(wanted - available);
-        return () => this.#extend(current, Math.min(step, segmentSizeBytes - current.zeroedEnd));
+        return () => this.#extend(current, Math.min(step, segmentSizeBytes - current.allocatedEnd));
       }
       // Create the spare early if appends are large. They could fill the segment during its directory sync.
       const leadBytes = Math.max(preallocateBytes, this.#appendsAreLarge() ? segmentSizeBytes / 2 : 0);
@@ -332,9 +386,9 @@ export class SegmentSpace {
     if (spare === undefined) return () => this.#createSpare();
     const ahead = this.#appendsAreLarge() ? 0 : Math.min(preallocateBytes, segmentSizeBytes);
     const size = Math.max(ahead, HEADER_BYTES + wanted);
-    if (spare.zeroedEnd >= size) return undefined;
-    const step = this.#stepSize(HEADER_BYTES + wanted - spare.zeroedEnd);
-    return () => this.#extend(spare, Math.min(step, size - spare.zeroedEnd));
+    if (spare.allocatedEnd >= size) return undefined;
+    const step = this.#stepSize(HEADER_BYTES + wanted - spare.allocatedEnd);
+    return () => this.#extend(spare, Math.min(step, size - spare.allocatedEnd));
   }
 
   /** Returns the size of the next step: large if an append waits for space, otherwise small. */
@@ -355,9 +409,10 @@ export class SegmentSpace {
   }
 
   async #writeZeros(segment: Segment, bytes: number): Promise<void> {
-    await segment.file.write([ZEROS.subarray(0, bytes)], segment.zeroedEnd);
-    if (this.#options.syncZeros) await awaitSync(segment.file.sync());
-    segment.zeroedEnd += bytes;
+    await segment.file.write([ZEROS.subarray(0, bytes)], segment.allocatedEnd);
+    // Sync the zeros, so that a later fdatasync has no metadata to write.
+    if (this.#options.durability === 'fsync') await awaitSync(segment.file.sync());
+    segment.allocatedEnd += bytes;
   }
 
   /** Waits until zeroing of an old segment has finished, so that its file can be closed. */
@@ -366,25 +421,5 @@ export class SegmentSpace {
   }
 }
 
-async function awaitSync(sync: Promise<void>): Promise<void> {
-  try {
-    await sync;
-  } catch (error) {
-    throw syncFailed(error);
-  }
-}
-
 /** Ignores the outcome of a promise whose error is handled elsewhere. */
 function ignore(): void {}
-
-/** Creates an empty segment file with a unique, randomly salted name. */
-export async function createSegmentFile(
-  disk: Disk,
-  path: string,
-  sequence: number,
-  ports: Ports,
-): Promise<Segment> {
-  const salt = ports.random.bytes(4).reduce((sum, byte) => sum * 256 + byte, 0);
-  const name = segmentName(sequence, salt);
-  return new Segment(name, await disk.open(`${path}/${name.name}`, 'create'));
-}

@@ -1,0 +1,118 @@
+/** Tests when the log reuses the files of obsolete segments, and that their stale records stay invisible. */
+import * as assert from 'uvu/assert';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
+import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
+import { seeded } from '../../seeded.ts';
+import { test } from '../../suite.ts';
+import { contents, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
+
+const OPTIONS = { segmentSizeBytes: 12_000, preallocateBytes: 512 };
+
+async function append(log: SegmentedLog, count: number, sizeBytes = 2000): Promise<void> {
+  for (let i = 0; i < count; i++)
+    await log.append(undefined, [entry(log.lastIndex() + 1, 1, sizeBytes)], true);
+  await settle();
+}
+
+async function names(disk: MemoryDisk, ending: string): Promise<string[]> {
+  return (await disk.list(LOG_PATH)).filter((name) => name.endsWith(ending));
+}
+
+/** Opens a log, fills more than six segments and cuts them off. */
+async function cutLog(disk: MemoryDisk, sizeBytes = 2000) {
+  const ports = new VirtualPorts();
+  const log = await openLog(disk, { ...OPTIONS, ports });
+  await append(log, 80_000 / sizeBytes, sizeBytes);
+  await log.cut(log.lastIndex());
+  return { log, ports };
+}
+
+test('four obsolete files are kept, later segments take them, and the rest go after five seconds', async () => {
+  const disk = new MemoryDisk();
+  const { log, ports } = await cutLog(disk);
+  assert.is((await names(disk, '.recycled')).length, 4);
+  await append(log, 10);
+  assert.is((await names(disk, '.recycled')).length, 2);
+  await ports.advance(5_000);
+  assert.equal(await names(disk, '.recycled'), []);
+  await log.close();
+  assert.is(ports.pendingTimers, 0);
+});
+
+test('nothing is kept under small synced appends, or on a disk with little room', async () => {
+  for (const [disk, sizeBytes] of [
+    [new MemoryDisk(), 200],
+    [new MemoryDisk({ capacityBytes: 100 * 1024 * 1024 }), 2000],
+  ] as const) {
+    const { log } = await cutLog(disk, sizeBytes);
+    assert.ok(log.firstIndex() > 30);
+    assert.equal(await names(disk, '.recycled'), []);
+    await log.close();
+  }
+});
+
+test('a close leaves no kept file and no stale record; after a crash they are a torn tail', async () => {
+  for (const crashes of [false, true]) {
+    const disk = new MemoryDisk();
+    const { log } = await cutLog(disk);
+    await append(log, 13);
+    const written = contents(log);
+    if (crashes) disk.crash('all', seeded(1));
+    else await log.close();
+    const found = await verifyLog(disk, LOG_PATH);
+    assert.equal(
+      found.map(({ severity }) => severity),
+      crashes ? ['tornTail'] : [],
+    );
+    assert.is((await names(disk, '.recycled')).length > 0, crashes);
+    const reopened = await openLog(disk, OPTIONS);
+    assert.equal(contents(reopened), written);
+    assert.equal(await names(disk, '.recycled'), []);
+    await reopened.close();
+  }
+});
+
+test('damage in a recycled segment is refused, and is all that a check reports', async () => {
+  const disk = new MemoryDisk();
+  const { log } = await cutLog(disk);
+  // Larger entries than before end each segment earlier, in the middle of a stale record.
+  await append(log, 14, 3100);
+  await log.close();
+  const path = `${LOG_PATH}/${(await names(disk, '.log')).at(-3)}`;
+  const file = await disk.open(path, 'open');
+  file.writeSync([new Uint8Array(8).fill(255)], 1000);
+  await file.close();
+  const found = await verifyLog(disk, LOG_PATH);
+  assert.equal(found, [{ file: path, offset: 128, problem: 'checksum mismatch', severity: 'damage' }]);
+  assert.is(await openLog(disk, OPTIONS).catch((error) => error.code), 'CORRUPT');
+});
+
+test('a copy-on-write disk that fills up at any step of recycling delays appends, and loses none', async () => {
+  for (let step = 1; step <= 30; step++) {
+    const disk = new MemoryDisk();
+    const { log, ports } = await cutLog(disk);
+    disk.copyOnWrite = true;
+    let operations = 0;
+    disk.observer = {
+      operation() {
+        if (++operations === step) disk.capacityBytes = 0;
+      },
+    };
+    const last = log.lastIndex() + 15;
+    const appended = append(log, 15);
+    await settle();
+    assert.ok(operations >= step);
+    disk.capacityBytes = Number.POSITIVE_INFINITY;
+    await ports.advance(3_000);
+    await appended;
+    const written = contents(log);
+    await log.close();
+    const reopened = await openLog(disk, OPTIONS);
+    assert.is(reopened.lastIndex(), last);
+    assert.equal(contents(reopened), written);
+    await reopened.close();
+  }
+});
+
+test.run();
