@@ -10,19 +10,19 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { resultSchema } from './engine/protocol.ts';
 import { median } from './latency.ts';
+import { type PairedRatio, pairedRatio } from './paired_ratio.ts';
 import type { BenchResult } from './result.ts';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-/** Smaller differences are noise, even if all rounds agree. */
-const MIN_CHANGE = 0.05;
-const MIN_ROUNDS_FOR_VERDICT = 3;
+/** Smaller differences get no verdict, however certain they are. */
+const MIN_CHANGE = 1.05;
 
-export interface Comparison {
+export interface Comparison extends PairedRatio {
   readonly case: string;
   /** Median operations per second. */
   readonly before: number;
   readonly now: number;
-  /** `faster` or `slower` only if every round of one version beats every round of the other. */
+  /** `faster` or `slower` only if the ratio's interval excludes 1. */
   readonly verdict: 'faster' | 'slower' | 'within the noise';
 }
 
@@ -75,24 +75,21 @@ async function measureRound(root: string, args: readonly string[]): Promise<Benc
   return printed.split('\n').flatMap((line) => resultSchema.safeParse(JSON.parse(line)).data ?? []);
 }
 
-/** Compares Kvorum's rates, one row for each round. Omits cases that only one version has. */
+/** Compares Kvorum's rates, one row for each round. Omits cases that some rounds of a version lack. */
 export function compareRounds(before: readonly BenchResult[], now: readonly BenchResult[]): Comparison[] {
   const ratesOf = (rows: readonly BenchResult[], name: string): number[] =>
     rows.flatMap((row) => (row.peer === 'kvorum' && row.case === name ? (row.opsPerSecond ?? []) : []));
   return [...new Set(now.map((row) => row.case))].flatMap((name): Comparison[] => {
     const [old, current] = [ratesOf(before, name), ratesOf(now, name)];
-    if (old.length === 0 || current.length === 0) return [];
-    const verdict = beats(current, old) ? 'faster' : beats(old, current) ? 'slower' : 'within the noise';
-    return [{ case: name, before: median(old), now: median(current), verdict }];
+    if (old.length === 0 || old.length !== current.length) return [];
+    const paired = pairedRatio(current, old);
+    return [{ case: name, before: median(old), now: median(current), ...paired, verdict: judge(paired) }];
   });
 }
 
-function beats(a: readonly number[], b: readonly number[]): boolean {
-  return (
-    a.length >= MIN_ROUNDS_FOR_VERDICT &&
-    Math.min(...a) > Math.max(...b) &&
-    median(a) > median(b) * (1 + MIN_CHANGE)
-  );
+function judge({ ratio, low, high }: PairedRatio): Comparison['verdict'] {
+  if (low > 1 && ratio > MIN_CHANGE) return 'faster';
+  return high < 1 && ratio < 1 / MIN_CHANGE ? 'slower' : 'within the noise';
 }
 
 /** `args` holds the benchmark groups and options that both versions run with. */

@@ -51,7 +51,7 @@ const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 Groups: micro, engine, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
 
   --json                   one JSON object a line
-  --seconds N, --rounds N  of each round, and how many (3, 3)
+  --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
   --compare REV            this version and a git revision, in alternating rounds
   --etcd                   cluster, grpc: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor
@@ -90,7 +90,7 @@ function parse(): Arguments {
       chart: { type: 'boolean', default: false },
       progress: { type: 'boolean', default: false },
       seconds: { type: 'string', default: '3' },
-      rounds: { type: 'string', default: '3' },
+      rounds: { type: 'string' },
       keys: { type: 'string', default: '100000' },
       'large-keys': { type: 'string', default: '1000000' },
       kills: { type: 'string', default: '50' },
@@ -116,7 +116,7 @@ function parse(): Arguments {
       progress: values.progress,
       sections: values.only,
       seconds: parsePositive('seconds', values.seconds),
-      rounds: Math.ceil(parsePositive('rounds', values.rounds)),
+      rounds: Math.ceil(parsePositive('rounds', values.rounds ?? (values.compare ? '12' : '3'))),
       kills: Math.ceil(parsePositive('kills', values.kills)),
       keys: Math.ceil(parsePositive('keys', values.keys)),
       largeKeys: Math.ceil(parsePositive('large-keys', values['large-keys'])),
@@ -168,13 +168,14 @@ async function printComparison(revision: string, rounds: number, json: boolean):
     name.padEnd(34) + cells.map((cell) => cell.padStart(18)).join('');
   try {
     const comparisons = await compareWith(revision, args, rounds);
-    if (!json) console.log(line('ops/s', revision, 'this version', 'ratio'));
+    if (!json) console.log(line('ops/s', revision, 'this version', 'ratio', '99 % interval'));
     for (const comparison of comparisons) {
-      const { before, now, verdict } = comparison;
+      const { before, now, ratio, low, high, verdict } = comparison;
       const cells = [
         formatNumber(before, 0),
         formatNumber(now, 0),
-        `${formatNumber(now / before, 2)}x`,
+        `${formatNumber(ratio, 2)}x`,
+        `${formatNumber(low, 2)} to ${formatNumber(high, 2)}`,
         verdict,
       ];
       console.log(json ? JSON.stringify(comparison) : line(comparison.case, ...cells));

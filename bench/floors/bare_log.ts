@@ -2,7 +2,7 @@
  * Replicated puts without Raft: three processes, TCP, group commit and a majority of fdatasyncs.
  *
  * - `ceiling` overwrites one preallocated file, and only its leader keeps the values, in a Map.
- * - `floor` stores the data on every node: checksum, growing log, memtable and flush (bare_writer.ts).
+ * - `floor` stores the data on every node: checksums, log, memtable and flush (bare_writer.ts).
  */
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';

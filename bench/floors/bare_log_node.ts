@@ -31,7 +31,7 @@ function openRing(): Pick<BareWriter, 'log' | 'append'> {
   };
 }
 
-const storage = kind === 'ceiling' ? openRing() : await BareWriter.open(path);
+const storage = kind === 'ceiling' ? openRing() : await BareWriter.open(path, true);
 const followers = await Promise.all(followerPorts.map((text) => dial(Number(text))));
 
 function serve(sender: Socket): void {

@@ -3,8 +3,8 @@
  * checksums that a store with a write-ahead log and checksummed tables cannot avoid in Node. It has no index,
  * key order, revisions or compaction.
  *
- * - Write: one checksum and one `pwrite` for the log, one copy into a memtable. The thread pool writes and
- *   syncs each full memtable. An overwrite first reads and checks the block with the old version.
+ * - Write: one checksum and one `pwrite` for the log, one copy into a memtable. Another thread checksums,
+ *   writes and syncs each full memtable. An overwrite first reads and checks the block with the old version.
  * - Get: one copy from a known address, and a promise.
  * - Scan: reads the tables, checks each block, and yields one object with two views per entry.
  */
@@ -60,11 +60,11 @@ export async function openBareStore(directory: string, _: Durability, data: Data
   };
   cache ??= sharedValues(data);
   const copyValue = valueReader(cache);
-  const overwrites = fstatSync(tables.fd).size > 0;
+  const overwrites = fstatSync(tables).size > 0;
   const block = Buffer.alloc(BLOCK_BYTES);
   const put = (n: number): Promise<void> => {
     if (overwrites) {
-      readSync(tables.fd, block, 0, BLOCK_BYTES, data.keys.id(n) * ENTRY_BYTES);
+      readSync(tables, block, 0, BLOCK_BYTES, data.keys.id(n) * ENTRY_BYTES);
       crc32(block);
     }
     return write(data, n, 1);
@@ -83,7 +83,7 @@ export async function openBareStore(directory: string, _: Durability, data: Data
     batchNote: note,
     async scan(): Promise<ScanTotals> {
       let [entries, bytes] = [0, 0];
-      for await (const { key, value } of entriesOf(tables.fd)) {
+      for await (const { key, value } of entriesOf(tables)) {
         entries++;
         bytes += key.length + value.length;
       }

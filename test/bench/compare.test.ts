@@ -1,25 +1,51 @@
-/** Tests that the benchmark comparison reports a difference between two versions only if all rounds agree. */
+/** Tests that the benchmark comparison tells a difference between two versions from noise. */
 import * as assert from 'uvu/assert';
 import { compareRounds } from '../../bench/compare.ts';
+import { pairedRatio } from '../../bench/paired_ratio.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 
 const rounds = (rates: number[], name = 'put', peer = 'kvorum') =>
   rates.map((opsPerSecond) => ({ peer, case: name, opsPerSecond }));
 const verdict = (before: number[], now: number[]) => compareRounds(rounds(before), rounds(now))[0]?.verdict;
 
-test('a verdict needs three rounds that do not overlap, and a difference of five per cent', () => {
-  assert.is(verdict([100, 110, 105], [80, 90, 85]), 'slower');
-  assert.is(verdict([80, 90, 85], [100, 110, 105]), 'faster');
+test('a verdict needs an interval that excludes 1, and a difference of five per cent', () => {
+  assert.is(verdict([100, 110, 105, 95], [80, 90, 85, 75]), 'slower');
+  assert.is(verdict([80, 90, 85, 75], [100, 110, 105, 95]), 'faster');
   assert.is(verdict([100, 110, 105], [80, 101, 85]), 'within the noise');
   assert.is(verdict([100, 100, 100], [99, 99, 99]), 'within the noise');
   assert.is(verdict([100], [50]), 'within the noise');
 });
 
+test('a slow spell that hits both versions of a round hides no regression', () => {
+  assert.is(verdict([100, 50, 200, 70, 140], [85, 42, 171, 60, 118]), 'slower');
+});
+
+test('the interval is that of a paired t-test on the logarithms', () => {
+  const { ratio, low, high } = pairedRatio([Math.E, Math.E ** 2, Math.E ** 3], [1, 1, 1]);
+  // The mean is 2, its standard error 1 / sqrt(3), and t is 9.925.
+  assert.equal(
+    [ratio, low, high].map((value) => Math.log(value).toFixed(2)),
+    ['2.00', '-3.73', '7.73'],
+  );
+});
+
+test('twelve rounds that scatter by a tenth find a loss of a fifth, and seldom one that is not there', () => {
+  const random = seeded(1);
+  const rates = (mean: number) => Array.from({ length: 12 }, () => mean * (0.83 + 0.34 * random()));
+  const slower = (mean: number) =>
+    Array.from({ length: 500 }, () => verdict(rates(100), rates(mean))).filter((v) => v === 'slower').length;
+  assert.ok(slower(80) > 475);
+  assert.ok(slower(100) < 10);
+});
+
 test('rows of other peers and cases of only one version are left out', () => {
   const now = [...rounds([3, 1, 2]), ...rounds([9], 'new'), ...rounds([50, 60], 'put', 'lmdb')];
-  assert.equal(compareRounds(rounds([4, 6, 5]), now), [
-    { case: 'put', before: 5, now: 2, verdict: 'slower' },
-  ]);
+  const compared = compareRounds(rounds([6, 2, 4]), now);
+  assert.equal(
+    compared.map((row) => [row.case, row.before, row.now, row.verdict]),
+    [['put', 4, 2, 'slower']],
+  );
 });
 
 test.run();
