@@ -20,11 +20,8 @@ import { CaseRecorder, repeated, type Section } from './section.ts';
 import { type Operation, timeOperations, toTimedRun } from './timed_run.ts';
 
 const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES;
-/**
- * Maximum number of load rounds; the slower one is reported. Each rewrites all data and keeps the disk busy
- * afterwards.
- */
-const MAX_LOADS = 2;
+/** Maximum number of load rounds. Each rewrites all data and keeps the disk busy afterwards. */
+const MAX_LOADS = 3;
 /** Time limit for each overwrite pass, as a multiple of the round duration. */
 const OVERWRITE_ROUNDS = { kvorum: 10, peer: 6 } as const;
 /** Time limit for the first read pass, as a multiple of the round duration. */

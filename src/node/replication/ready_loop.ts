@@ -145,7 +145,10 @@ export class ReadyLoop {
   /** Returns a fast-path write's result. At the turn limit, returns it only after pending I/O. */
   endTurn<T>(result: T, entryBytes: number): T | Promise<T> {
     this.#turns += Math.floor(entryBytes / BYTES_PER_TURN);
-    if (this.#turns < TURNS_BETWEEN_IO) return result;
+    return this.#turns < TURNS_BETWEEN_IO ? result : this.#afterIo(result);
+  }
+
+  #afterIo<T>(result: T): Promise<T> {
     return new Promise((resolve) =>
       this.#options.timers.afterIo(() => {
         this.#turns = 0;

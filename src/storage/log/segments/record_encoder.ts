@@ -16,7 +16,7 @@ const COPY_LIMIT_BYTES = 4 * 1024;
 const NO_DATA = new Uint8Array(0);
 
 export class RecordEncoder {
-  parts: Uint8Array[] = [];
+  #parts: Uint8Array[] = [];
   readonly #reusedBuffer = new Uint8Array(new ArrayBuffer(SCRATCH_BYTES));
   readonly #reusedView = new DataView(this.#reusedBuffer.buffer);
   #scratch = this.#reusedBuffer;
@@ -26,12 +26,12 @@ export class RecordEncoder {
   #fill = 0;
   #seed = 0;
   #synced = 0;
-  /** Cached view of the start of the scratch buffer. Avoids an allocation when records have equal sizes. */
-  #lastView: Uint8Array = this.#reusedBuffer.subarray(0, 0);
+  /** The start of the scratch buffer, as a whole write. Records of equal sizes then allocate nothing. */
+  readonly #single: [Uint8Array] = [NO_DATA];
 
   /** Starts a new write. `seed` is the segment's CRC seed, and `synced` is the durable log position. */
   begin(seed: number, synced: number): void {
-    this.parts = [];
+    if (this.#parts.length > 0) this.#parts = [];
     this.#scratch = this.#reusedBuffer;
     this.#view = this.#reusedView;
     this.#start = 0;
@@ -66,27 +66,32 @@ export class RecordEncoder {
     let crc = bulkCrc32(data, crc32(scratch.subarray(at, headerEnd), this.#seed));
     if (padding > 0) crc = crc32(scratch.subarray(headerEnd, headerEnd + padding), crc);
     this.#view.setUint32(at, crc, true);
-    this.parts.push(scratch.subarray(this.#start, headerEnd), data);
+    this.#parts.push(scratch.subarray(this.#start, headerEnd), data);
     this.#start = headerEnd;
     this.#fill = headerEnd + padding;
   }
 
   /** The buffers to write, in order. */
   finish(): readonly Uint8Array[] {
-    if (this.#fill > this.#start) this.parts.push(this.#slice(this.#start, this.#fill));
+    if (this.#parts.length === 0) return this.#firstBytes(this.#fill);
+    if (this.#fill > this.#start) this.#parts.push(this.#scratch.subarray(this.#start, this.#fill));
     this.#start = this.#fill;
-    return this.parts;
+    return this.#parts;
   }
 
   #slice(start: number, end: number): Uint8Array {
     if (start !== 0 || this.#scratch !== this.#reusedBuffer) return this.#scratch.subarray(start, end);
-    if (this.#lastView.length !== end) this.#lastView = this.#reusedBuffer.subarray(0, end);
-    return this.#lastView;
+    return this.#firstBytes(end)[0];
+  }
+
+  #firstBytes(length: number): readonly [Uint8Array] {
+    if (this.#single[0].length !== length) this.#single[0] = this.#reusedBuffer.subarray(0, length);
+    return this.#single;
   }
 
   #reserve(bytes: number): void {
     if (this.#fill + bytes <= this.#scratch.length) return;
-    if (this.#fill > this.#start) this.parts.push(this.#scratch.subarray(this.#start, this.#fill));
+    if (this.#fill > this.#start) this.#parts.push(this.#scratch.subarray(this.#start, this.#fill));
     this.#scratch = new Uint8Array(new ArrayBuffer(SCRATCH_BYTES));
     this.#view = new DataView(this.#scratch.buffer);
     this.#start = 0;

@@ -40,11 +40,13 @@ export class IdleSeal {
   /** Starts the idle timer. Call this after a write, or when one is pending. */
   arm(): void {
     if (this.#timer !== undefined || this.#log.failure !== undefined) return;
-    this.#timer = this.#timers.after(IDLE_MS, () => {
-      this.#timer = undefined;
-      this.#checkIdle();
-    });
+    this.#timer = this.#timers.after(IDLE_MS, this.#onTimer);
   }
+
+  readonly #onTimer = (): void => {
+    this.#timer = undefined;
+    this.#checkIdle();
+  };
 
   stop(): void {
     this.#timer?.cancel();

@@ -344,7 +344,7 @@ export class SegmentSpace {
         // Choose the step after measuring, because the segments may have changed during the await.
         const step = this.#nextStep();
         if (step === undefined) break;
-        await step();
+        await (step === 'createSpare' ? this.#createSpare() : this.#extend(step.segment, step.bytes));
         this.#full = false;
         // `#work` is still set here, so appends made by the callback cannot start a second run.
         this.#onSpace();
@@ -363,7 +363,7 @@ export class SegmentSpace {
     }
   }
 
-  #nextStep(): (() => Promise<void>) | undefined {
+  #nextStep(): { readonly segment: Segment; readonly bytes: number } | 'createSpare' | undefined {
     const { segmentSizeBytes, preallocateBytes } = this.#options;
     const current = this.#current;
     const wanted = this.#wantedBytes > 0 ? this.#wantedBytes + this.reserveBytes : 0;
@@ -375,7 +375,7 @@ export class SegmentSpace {
         (available + this.#stepBytes <= preallocateBytes && !this.#appendsAreLarge())
       ) {
         const step = this.#stepSize(wanted - available);
-        return () => this.#extend(current, Math.min(step, segmentSizeBytes - current.allocatedEnd));
+        return { segment: current, bytes: Math.min(step, segmentSizeBytes - current.allocatedEnd) };
       }
       // Create the spare early if appends are large. They could fill the segment during its directory sync.
       const leadBytes = Math.max(preallocateBytes, this.#appendsAreLarge() ? segmentSizeBytes / 2 : 0);
@@ -383,12 +383,12 @@ export class SegmentSpace {
     }
     // The current segment is nearly full, or too small for the pending append.
     const spare = this.spare;
-    if (spare === undefined) return () => this.#createSpare();
+    if (spare === undefined) return 'createSpare';
     const ahead = this.#appendsAreLarge() ? 0 : Math.min(preallocateBytes, segmentSizeBytes);
     const size = Math.max(ahead, HEADER_BYTES + wanted);
     if (spare.allocatedEnd >= size) return undefined;
     const step = this.#stepSize(HEADER_BYTES + wanted - spare.allocatedEnd);
-    return () => this.#extend(spare, Math.min(step, size - spare.allocatedEnd));
+    return { segment: spare, bytes: Math.min(step, size - spare.allocatedEnd) };
   }
 
   /** Returns the size of the next step: large if an append waits for space, otherwise small. */
