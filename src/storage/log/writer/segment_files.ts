@@ -1,6 +1,6 @@
 /**
  * Creates the files of segments, and recycles obsolete ones. Overwriting a file allocates no blocks and no
- * pages, so appends and their syncs cost about half as much.
+ * pages, so appends and their syncs are cheaper.
  *
  * Invariants:
  * - A recycled file is outside the log, under a name that recovery does not read, until its header is blank.
