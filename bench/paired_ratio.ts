@@ -1,6 +1,6 @@
 /**
- * The ratio of two rates that were measured in alternating rounds, with its confidence interval. Each round is
- * compared with its neighbour, so a slow spell of the machine that hits both cancels out.
+ * The ratio of two rates that were measured in alternating rounds, with its confidence interval. Each round
+ * is compared with its neighbour, so a slow spell of the machine that hits both cancels out.
  */
 
 export interface PairedRatio {

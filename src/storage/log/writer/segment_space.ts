@@ -6,8 +6,8 @@
  * then extend the file past `allocatedEnd`, and obsolete segments are recycled.
  *
  * Invariants:
- * - Zeroing never overlaps an append. Zeros go past `allocatedEnd`, and appends go there only while that segment
- *   is not being zeroed.
+ * - Zeroing never overlaps an append. Zeros go past `allocatedEnd`, and appends go there only while that
+ *   segment is not being zeroed.
  * - A spare segment's directory entry is durable before the segment is used.
  * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
  *   NO_SPACE.
