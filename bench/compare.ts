@@ -4,7 +4,16 @@
  * Each version runs its own benchmark, one round at a time. Builds of revisions stay in build/revisions/.
  */
 import { execFile } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -14,6 +23,7 @@ import { type PairedRatio, pairedRatio } from './paired_ratio.ts';
 import type { BenchResult } from './result.ts';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+const COMMIT_LENGTH = 40;
 /** Smaller differences get no verdict, however certain they are. */
 const MIN_CHANGE = 1.05;
 
@@ -61,6 +71,20 @@ async function buildRevision(revision: string): Promise<string> {
   return directory;
 }
 
+/**
+ * Copies this version's build beside the revisions. Run from the project's root, the same code measured up to
+ * a tenth slower than from there.
+ */
+function copyWorkingBuild(): string {
+  const directory = join(ROOT, 'build', 'revisions', 'working'.padEnd(COMMIT_LENGTH, '_'));
+  rmSync(directory, { recursive: true, force: true });
+  const built = readdirSync(join(ROOT, 'build')).filter((name) => name !== 'revisions');
+  for (const path of ['package.json', 'bench', ...built.map((name) => join('build', name))])
+    cpSync(join(ROOT, path), join(directory, path), { recursive: true });
+  symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'));
+  return directory;
+}
+
 async function measureRound(root: string, args: readonly string[]): Promise<BenchResult[]> {
   const printed = await runCommand(
     root,
@@ -99,7 +123,7 @@ export async function compareWith(
   rounds: number,
 ): Promise<Comparison[]> {
   const before = { root: await buildRevision(revision), rows: [] as BenchResult[] };
-  const now = { root: ROOT, rows: [] as BenchResult[] };
+  const now = { root: copyWorkingBuild(), rows: [] as BenchResult[] };
   for (let round = 0; round < rounds; round++) {
     for (const { root, rows } of round % 2 === 0 ? [before, now] : [now, before])
       rows.push(...(await measureRound(root, args)));
