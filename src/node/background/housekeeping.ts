@@ -81,13 +81,15 @@ export class Housekeeping {
   }
 
   /**
-   * True if a single node has flushed since the last round. A round right then lets the log reuse its files
-   * before it needs new ones. With other members, rounds also measure how long a follower has been silent.
+   * True if a single node has flushed since the last round. An early round frees segments in time for the log
+   * to recycle them. Clusters keep the fixed interval, because `FollowerRetention` counts rounds as time.
    */
   get isDueEarly(): boolean {
-    const { engine, applier } = this.#options;
-    const hasFlushed = (engine.durable?.index ?? 0) !== this.#durableIndex;
-    return hasFlushed && applier.appliedConfiguration.members.length <= 1;
+    return this.#isSingleNode && (this.#options.engine.durable?.index ?? 0) !== this.#durableIndex;
+  }
+
+  get #isSingleNode(): boolean {
+    return this.#options.applier.appliedConfiguration.members.length <= 1;
   }
 
   /** Resolves when the current round, if any, has finished. */
@@ -131,8 +133,7 @@ export class Housekeeping {
   /** Returns the newest index with at least `logRetainBytes` applied after it. */
   #retainedFrom(): number {
     const { applier, config, isLowOnSpace } = this.#options;
-    const isSingleNode = applier.appliedConfiguration.members.length <= 1;
-    if (isSingleNode || isLowOnSpace?.() === true) {
+    if (this.#isSingleNode || isLowOnSpace?.() === true) {
       this.#samples.splice(0, this.#samples.length - 1);
       return applier.appliedIndex;
     }

@@ -148,6 +148,7 @@ export class ReadyLoop {
     return this.#turns < TURNS_BETWEEN_IO ? result : this.#afterIo(result);
   }
 
+  /** A separate method, so that `endTurn` allocates no closure context for each write. */
   #afterIo<T>(result: T): Promise<T> {
     return new Promise((resolve) =>
       this.#options.timers.afterIo(() => {

@@ -146,9 +146,7 @@ export class SingleNodeWriter {
     const data = this.#entry.encodeAll(encoded, timeMs, needsLimits ? proposals.encodedLimits : undefined);
     const commands = data && this.#checkedCommands(data, clientLimits);
     if (data === undefined || commands === undefined) return undefined;
-    try {
-      const entry = this.#commit(data);
-      if (entry === undefined) return undefined;
+    return this.#logAndApply(data, (entry) => {
       const results = applier.applyAllSync(
         entry,
         commands,
@@ -157,11 +155,7 @@ export class SingleNodeWriter {
       );
       waiters.check();
       return results;
-    } catch (error) {
-      throw this.#fail(error);
-    } finally {
-      this.#disabled = false;
-    }
+    });
   }
 
   /** Decodes an entry's commands. Returns undefined if one is invalid or must wait for a read. */
@@ -202,31 +196,26 @@ export class SingleNodeWriter {
     limits: StateMachineLimits | undefined,
     timeoutMs: number,
   ): MaybePromise<CommandResult> | undefined {
+    return this.#logAndApply(data, (entry) => this.#apply(entry, timeMs, command, limits, timeoutMs));
+  }
+
+  #logAndApply<T>(data: Uint8Array, apply: (entry: Entry) => T): T | undefined {
+    const { raft, log, readyLoop } = this.#options;
+    const entry = raft.appendSingleNode(data);
+    if (entry === undefined) return undefined;
+    // Block re-entry: applying notifies watchers, which may issue another write.
+    this.#disabled = true;
     try {
-      const entry = this.#commit(data);
-      return entry && this.#apply(entry, timeMs, command, limits, timeoutMs);
+      if (!log.tryAppendSync(entry)) return undefined;
+      raft.commitSingleNode(entry);
+      return apply(entry);
     } catch (error) {
-      throw this.#fail(error);
+      readyLoop.fail(error);
+      // Throw the same error as for any other write interrupted by a node failure.
+      throw this.#options.health.endReason(true);
     } finally {
       this.#disabled = false;
     }
-  }
-
-  /** Logs and commits an entry, or returns undefined. The caller applies it, then resets `#disabled`. */
-  #commit(data: Uint8Array): Entry | undefined {
-    const { raft, log } = this.#options;
-    // Block re-entry: applying notifies watchers, which may issue another write.
-    this.#disabled = true;
-    const entry = raft.appendSingleNode(data);
-    if (entry === undefined || !log.tryAppendSync(entry)) return undefined;
-    raft.commitSingleNode(entry);
-    return entry;
-  }
-
-  /** Stops the node. Returns the same error as for any other write interrupted by a node failure. */
-  #fail(error: unknown): KvError {
-    this.#options.readyLoop.fail(error);
-    return this.#options.health.endReason(true);
   }
 
   #apply(

@@ -167,6 +167,29 @@ for (const rule of LOSS_RULES) {
     crashAtEveryOperation(rule));
 }
 
+/** Crashes `run` at each of its operations under each loss rule, and checks the recovered log. */
+async function crashThroughout(
+  run: (disk: MemoryDisk, witness: DurabilityOracle) => Promise<void>,
+  operations: number,
+  options: Parameters<typeof openLog>[1],
+): Promise<void> {
+  for (let at = 1; at <= operations; at++) {
+    for (const rule of LOSS_RULES) {
+      const disk = new MemoryDisk();
+      const witness = new DurabilityOracle();
+      disk.crashAt(at);
+      await run(disk, witness).catch((error: unknown) => assert.instance(error, KvError));
+      await settle();
+      disk.crash(rule, seeded(at));
+      const log = await openLog(disk, options).catch((error: unknown) => {
+        throw new Error(`${rule} at ${at}: ${String(error)}`);
+      });
+      witness.check(log, `${rule} at ${at}`);
+      assert.ok((await disk.list(LOG_PATH)).every((name) => name.endsWith('.log')));
+    }
+  }
+}
+
 test('large appends are written past the preallocated zeros, and a crash at any operation loses nothing acknowledged', async () => {
   const options = { segmentSizeBytes: 40_000, preallocateBytes: 512 };
   const run = async (disk: MemoryDisk, witness: DurabilityOracle): Promise<void> => {
@@ -181,20 +204,7 @@ test('large appends are written past the preallocated zeros, and a crash at any 
   await run(clean, new DurabilityOracle());
   // Zero-filling ahead of every append would cost a write and a sync per KB, or 8 operations per append.
   assert.ok(clean.operations < 24 * 5, `${clean.operations} operations`);
-  for (let at = 1; at <= clean.operations; at++) {
-    for (const rule of LOSS_RULES) {
-      const disk = new MemoryDisk();
-      const witness = new DurabilityOracle();
-      disk.crashAt(at);
-      await run(disk, witness).catch((error: unknown) => assert.instance(error, KvError));
-      await settle();
-      disk.crash(rule, seeded(at));
-      const log = await openLog(disk, options).catch((error: unknown) => {
-        throw new Error(`${rule} at ${at}: ${String(error)}`);
-      });
-      witness.check(log, `${rule} at ${at}`);
-    }
-  }
+  await crashThroughout(run, clean.operations, options);
 });
 
 test('a crash at any operation of a log that recycles its segments loses nothing, and revives no stale entry', async () => {
@@ -213,21 +223,7 @@ test('a crash at any operation of a log that recycles its segments loses nothing
   const clean = new MemoryDisk();
   await run(clean, new DurabilityOracle());
   assert.ok(clean.counts.get('rename')! >= 10, 'five segments were recycled');
-  for (let at = 1; at <= clean.operations; at++) {
-    for (const rule of LOSS_RULES) {
-      const disk = new MemoryDisk();
-      const witness = new DurabilityOracle();
-      disk.crashAt(at);
-      await run(disk, witness).catch((error: unknown) => assert.instance(error, KvError));
-      await settle();
-      disk.crash(rule, seeded(at));
-      const log = await openLog(disk, options).catch((error: unknown) => {
-        throw new Error(`${rule} at ${at}: ${String(error)}`);
-      });
-      witness.check(log, `${rule} at ${at}`);
-      assert.ok((await disk.list(LOG_PATH)).every((name) => name.endsWith('.log')));
-    }
-  }
+  await crashThroughout(run, clean.operations, options);
 });
 
 test('crashes of crashes: recovery itself may be cut off anywhere', async () => {

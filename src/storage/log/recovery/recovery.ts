@@ -104,6 +104,12 @@ function isHeader(header: SegmentHeader | HeaderProblem | undefined): header is 
   return typeof header === 'object';
 }
 
+/** Returns the offset at which the next header says that a segment ends. Stale records may follow it. */
+export function expectedEndOf(files: readonly SegmentFile[], at: number): number {
+  const [header, next] = [files[at]?.header, files[at + 1]?.header];
+  return isHeader(header) && isHeader(next) ? next.position - header.position : Number.POSITIVE_INFINITY;
+}
+
 /**
  * Reads the log in `path` without modifying it. `durable` is the last position known to be durable. The files
  * stay open, even after an error.
@@ -240,8 +246,7 @@ export class LogScan {
 
   async #replayRecords(at: number): Promise<Anomaly | undefined> {
     const segment = this.segments.at(-1)!;
-    const next = this.#files[at + 1]?.header;
-    const expectedEnd = isHeader(next) ? next.position - segment.position : Number.POSITIVE_INFINITY;
+    const expectedEnd = expectedEndOf(this.#files, at);
     const reader = new RecordReader(segment.file, segment.seed);
     while (segment.end < expectedEnd) {
       const offset = segment.end;

@@ -5,7 +5,7 @@ import type { Disk } from '../../disk/disk.ts';
 import { DurableMark } from '../segments/durable_mark.ts';
 import { HEADER_BYTES } from '../segments/format.ts';
 import { RecordReader } from '../segments/record_reader.ts';
-import { closeAll, openSegmentFiles, readLog, type SegmentFile } from './recovery.ts';
+import { closeAll, expectedEndOf, openSegmentFiles, readLog, type SegmentFile } from './recovery.ts';
 
 export interface LogDamage {
   readonly file: string;
@@ -47,7 +47,7 @@ export async function verifyLog(
     }
     // A log that replays fully is undamaged. Otherwise check each segment to find all damage.
     if (found.length > 0)
-      for (const [i, file] of files.entries()) await checkSegment(file, files[i + 1], found);
+      for (const [i, file] of files.entries()) await checkSegment(file, expectedEndOf(files, i), found);
     return found.sort((a, b) => (a.file === b.file ? a.offset - b.offset : a.file < b.file ? -1 : 1));
   } finally {
     await closeAll(files);
@@ -64,17 +64,7 @@ function damageOf(error: KvError): LogDamage {
   };
 }
 
-/** Returns the offset at which the next header says that a segment ends. Stale records may follow it. */
-function endOf({ header }: SegmentFile, following: SegmentFile | undefined): number {
-  if (typeof header !== 'object' || typeof following?.header !== 'object') return Number.POSITIVE_INFINITY;
-  return following.header.position - header.position;
-}
-
-async function checkSegment(
-  segment: SegmentFile,
-  following: SegmentFile | undefined,
-  found: LogDamage[],
-): Promise<void> {
+async function checkSegment(segment: SegmentFile, end: number, found: LogDamage[]): Promise<void> {
   const { path, file, name, header } = segment;
   const report = (offset: number, problem: string): void => {
     if (!found.some((damage) => damage.file === path && damage.offset === offset)) {
@@ -85,7 +75,6 @@ async function checkSegment(
   if (header === 'damaged') report(0, 'damaged segment header');
   else if (header === 'blank' && (await reader.nextValid(HEADER_BYTES, -1)) >= 0)
     report(0, 'blank segment header');
-  const end = endOf(segment, following);
   for (let offset = HEADER_BYTES; offset !== end; ) {
     const record = reader.peek(offset) ?? (await reader.at(offset));
     if (record.type === 'record') {

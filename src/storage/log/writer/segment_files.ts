@@ -3,7 +3,7 @@
  * pages, so appends and their syncs are cheaper.
  *
  * Invariants:
- * - A recycled file is outside the log, under a name that recovery does not read, until its header is blank.
+ * - Recovery ignores a recycled file's name. The file gets a segment's name only after its header is blank.
  * - Its stale records never validate, because the new name gives the checksums another seed.
  * - A file that is not reused within `KEEP_MS` is removed.
  */
@@ -39,7 +39,7 @@ export class SegmentFiles {
     return this.#kept.length < MAX_FILES;
   }
 
-  /** Durably takes an obsolete segment out of the log, and keeps its file for `next`. */
+  /** Renames an obsolete segment and syncs the directory. `next` can then reuse the file. */
   async keep({ file }: Segment): Promise<void> {
     const { disk, path: directory, ports } = this.#options;
     const path = `${file.path}${RECYCLED}`;

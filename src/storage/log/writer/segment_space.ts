@@ -32,11 +32,11 @@ const RESERVE_BYTES = 64 * 1024;
 const LARGE_APPEND_BYTES = 64 * 1024;
 /** With this much free space, the disk is assumed not to fill up before the next check a second later. */
 const AMPLE_FREE_BYTES = 256 * 1024 * 1024;
-/** Recycling holds on to this many segments at most, and leaves ample space beside them. */
+/** The log recycles files only if the disk has ample space beyond this many segments. */
 const RECYCLING_SEGMENTS = 8;
 /**
  * Small unsynced appends extend the file by this many zeros at a time. The kernel then allocates their pages
- * together, which costs less than writing the bytes twice.
+ * together, which saves more than the zeros cost.
  */
 const PADDING_BYTES = 128 * 1024;
 /** Bytes that may be appended between clock reads. Must be far below `AMPLE_FREE_BYTES`. */
@@ -222,7 +222,7 @@ export class SegmentSpace {
     return true;
   }
 
-  /** True if the next obsolete segment should be kept for reuse. */
+  /** True if the log should recycle the next obsolete segment instead of deleting it. */
   get recycles(): boolean {
     const heldBytes = RECYCLING_SEGMENTS * this.#options.segmentSizeBytes;
     return !this.#stopped && this.files.canKeep && this.skipsZeros(heldBytes);
@@ -289,7 +289,7 @@ export class SegmentSpace {
 
   /**
    * Truncates the stale records of recycled segments, which the next start would take for a torn write.
-   * REQUIRES: `stop` has resolved, and nothing more is appended.
+   * REQUIRES: `stop` has resolved, and the writer has made its last append.
    */
   async trim(): Promise<void> {
     for (const segment of [this.#current, this.spare]) {
