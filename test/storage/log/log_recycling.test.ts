@@ -73,6 +73,27 @@ test('a close leaves no kept file and no stale record; after a crash they are a 
   }
 });
 
+test('an append to a recycled file overwrites its last page whole, so the kernel need not read it', async () => {
+  const options = { segmentSizeBytes: 100_000, preallocateBytes: 4096 };
+  const disk = new MemoryDisk();
+  const log = await openLog(disk, options);
+  await append(log, 60, 5000);
+  await log.cut(log.lastIndex());
+  const before = await names(disk, '.log');
+  await append(log, 25, 5000);
+  const path = `${LOG_PATH}/${(await names(disk, '.log')).find((name) => !before.includes(name))}`;
+  for (const sizeBytes of [5000, 300, 400, 3000, 9000]) {
+    const data = Buffer.alloc(sizeBytes, `${sizeBytes} B`);
+    await log.append(undefined, [{ ...entry(log.lastIndex() + 1, 1), data }], true);
+    const bytes = Buffer.from(await disk.readFile(path));
+    const end = bytes.lastIndexOf(data) + sizeBytes;
+    const pageEnd = Math.ceil(end / 4096) * 4096;
+    assert.not.ok(bytes.subarray(end, pageEnd).some(Boolean));
+    assert.ok(bytes.subarray(pageEnd, pageEnd + 64).some(Boolean), 'the next page is still stale');
+  }
+  await log.close();
+});
+
 test('damage in a recycled segment is refused, and is all that a check reports', async () => {
   const disk = new MemoryDisk();
   const { log } = await cutLog(disk);

@@ -9,6 +9,10 @@
 import type { DiskFile } from '../../disk/disk.ts';
 import { HEADER_BYTES, type SegmentName } from './format.ts';
 
+const PAGE_BYTES = 4096;
+/** Appends below a page add this many zeros at a time, because a write of several buffers costs more. */
+const ZEROS = new Uint8Array(8 * PAGE_BYTES);
+
 export class Segment {
   readonly name: string;
   readonly sequence: number;
@@ -19,6 +23,8 @@ export class Segment {
   end: number;
   allocatedEnd: number;
   isRecycled = false;
+  /** In a recycled file, the end of the pages that appends have overwritten whole. */
+  #overwrittenEnd = 0;
 
   constructor(name: SegmentName, file: DiskFile, position = 0, end = HEADER_BYTES, allocatedEnd = 0) {
     this.name = name.name;
@@ -37,5 +43,17 @@ export class Segment {
   /** Bytes that can be appended without new disk space. */
   get availableBytes(): number {
     return Math.max(0, this.allocatedEnd - this.end);
+  }
+
+  /**
+   * Returns the buffers to write for an append of `bytes`. In a recycled file, zeros fill up its last page:
+   * before it overwrites part of a page, the kernel reads that page from the disk unless it is cached.
+   */
+  toWholePages(parts: readonly Uint8Array[], bytes: number, maxZeros: number): readonly Uint8Array[] {
+    const end = this.end + bytes;
+    if (!this.isRecycled || end <= this.#overwrittenEnd || end >= this.allocatedEnd) return parts;
+    const step = Math.min(bytes < PAGE_BYTES ? ZEROS.length : PAGE_BYTES, maxZeros);
+    this.#overwrittenEnd = Math.min(Math.ceil(end / step) * step, this.allocatedEnd);
+    return [...parts, ZEROS.subarray(0, this.#overwrittenEnd - end)];
   }
 }
