@@ -42,6 +42,7 @@ export interface TableStoreOptions {
   readonly ports: Ports;
   readonly blockCacheBytes: number;
   readonly cacheMayGrow?: (() => boolean) | undefined;
+  readonly fitsInMemory?: ((bytes: number) => boolean) | undefined;
 }
 
 /** An atomic change to the store. */
@@ -110,6 +111,7 @@ export class TableStore {
       ports,
       cacheBytes: options.blockCacheBytes,
       cacheMayGrow: options.cacheMayGrow,
+      fitsInMemory: options.fitsInMemory,
     });
     try {
       await openAll(

@@ -24,6 +24,7 @@ import {
   SCRATCH_STORED,
   type TableMemory,
 } from './table_memory.ts';
+import type { TableWarmer } from './table_warmer.ts';
 
 const RAW_LENGTH_BYTES = 4;
 
@@ -36,17 +37,25 @@ export class BlockSource {
   readonly #cache: BlockCache;
   readonly #checksum: BlockChecksum;
   readonly #budget: ReadBudget;
+  readonly #warmer: TableWarmer;
   /** (address, bytes) pairs allocated for blocks too large for the scratch area. */
   #tempAllocations: number[] = [];
   /** In-flight block reads, keyed by index entry address. */
   readonly #pendingReads = new Map<number, Promise<Uint8Array>>();
 
-  constructor(memory: TableMemory, scratch: number, cache: BlockCache, budget: ReadBudget) {
+  constructor(
+    memory: TableMemory,
+    scratch: number,
+    cache: BlockCache,
+    budget: ReadBudget,
+    warmer: TableWarmer,
+  ) {
     this.#memory = memory;
     this.#scratch = scratch;
     this.#cache = cache;
     this.#checksum = new BlockChecksum(memory.wasm, scratch + SCRATCH_CHECKSUM);
     this.#budget = budget;
+    this.#warmer = warmer;
   }
 
   /**
@@ -61,7 +70,7 @@ export class BlockSource {
     this.syncReads++;
     const startMs = this.#budget.startMs();
     const bytesRead = table.file.readSync(stored, this.#field(entry, INDEX_ENTRY.offset));
-    this.#budget.recordRead(startMs, length);
+    if (this.#budget.recordRead(startMs, length)) this.#warmer.recordSlowRead(table);
     this.#check(table, entry, stored, bytesRead, this.#checksum.of(place, length - 4));
     return this.#unpack(table, entry, place, length);
   }
@@ -78,6 +87,7 @@ export class BlockSource {
     this.asyncReads++;
     const read = this.#read(table, entry).finally(() => this.#pendingReads.delete(entry));
     this.#pendingReads.set(entry, read);
+    this.#warmer.recordSlowRead(table);
     return read;
   }
 

@@ -43,14 +43,15 @@ export class ReadBudget {
     return this.#clock.monotonicMs();
   }
 
-  /** Records a finished synchronous read of `bytes` bytes that began at `startMs`. */
-  recordRead(startMs: number, bytes = 0): void {
+  /** Records a synchronous read of `bytes` bytes that began at `startMs`. Returns whether it was slow. */
+  recordRead(startMs: number, bytes = 0): boolean {
     const nowMs = this.#clock.monotonicMs();
     const tookMs = nowMs - startMs;
     const slow = tookMs > SLOW_MS + bytes / COPY_BYTES_PER_MS ? 1 : 0;
     this.#slowCount += slow - ((this.#history >>> (WINDOW - 1)) & 1);
     this.#history = ((this.#history << 1) | slow) & ((1 << WINDOW) - 1);
-    if (slow === 0 || this.#slowCount < COLD_THRESHOLD) return;
-    this.#coldUntilMs = nowMs + Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, tookMs * PAUSE_FACTOR));
+    if (slow === 1 && this.#slowCount >= COLD_THRESHOLD)
+      this.#coldUntilMs = nowMs + Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, tookMs * PAUSE_FACTOR));
+    return slow === 1;
   }
 }

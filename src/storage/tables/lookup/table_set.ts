@@ -22,6 +22,7 @@ import { type OpenTable, openTable, type TableDamage } from './open_table.ts';
 import { ReadBudget } from './read_budget.ts';
 import { MAX_KEY_BYTES, TableMemory } from './table_memory.ts';
 import { TableVersion } from './table_version.ts';
+import { TableWarmer } from './table_warmer.ts';
 
 export interface TableSetOptions {
   readonly disk: Disk;
@@ -31,6 +32,8 @@ export interface TableSetOptions {
   /** Block cache capacity. 0 disables the cache. */
   readonly cacheBytes: number;
   readonly cacheMayGrow?: (() => boolean) | undefined;
+  /** Returns whether files of this size fit in the page cache. Default: never. */
+  readonly fitsInMemory?: ((bytes: number) => boolean) | undefined;
   readonly build?: WasmBuild;
 }
 
@@ -71,12 +74,14 @@ export class TableSet {
   readonly #scratch: LookupScratch;
   readonly #cache: BlockCache;
   readonly #budget: ReadBudget;
+  readonly #warmer: TableWarmer;
   readonly #source: BlockSource;
   readonly #tables = new Map<number, OpenTable>();
   readonly #byAddress = new Map<number, OpenTable>();
   readonly #opening = new Set<number>();
   #current: TableVersion;
   #metaBytes = 0;
+  #fileBytes = 0;
   #closed = false;
   /** Number of pending opens, lookups, pins and file closes. `close` waits for them. */
   #pendingOps = 0;
@@ -90,7 +95,11 @@ export class TableSet {
     this.#scratch = new LookupScratch(this.memory, scratch);
     this.#cache = new BlockCache(this.memory, options.cacheBytes, options.cacheMayGrow);
     this.#budget = new ReadBudget(options.ports.clock);
-    this.#source = new BlockSource(this.memory, scratch, this.#cache, this.#budget);
+    this.#warmer = new TableWarmer(
+      options.ports.clock,
+      () => options.fitsInMemory?.(this.#fileBytes) === true,
+    );
+    this.#source = new BlockSource(this.memory, scratch, this.#cache, this.#budget, this.#warmer);
     this.#current = new TableVersion(this.memory, []);
     this.memory.publish(this.#current.address);
   }
@@ -123,6 +132,7 @@ export class TableSet {
       this.#tables.set(fileNumber, table);
       this.#byAddress.set(table.address, table);
       this.#metaBytes += table.bytes;
+      this.#fileBytes += info.fileBytes;
       this.#cache.reserveForMetadata(this.#metaBytes);
       if (this.#closed) this.#closeTable(table);
     } finally {
@@ -387,6 +397,7 @@ export class TableSet {
     this.#tables.delete(fileNumber);
     this.#byAddress.delete(table.address);
     this.#metaBytes -= table.bytes;
+    this.#fileBytes -= table.info.fileBytes;
     this.#cache.drop(this.memory.u32[(table.address + 24) >>> 2]!, table.info.blockCount);
     this.memory.retire(table.address, table.bytes);
     this.#pendingOps++;
@@ -394,8 +405,9 @@ export class TableSet {
       this.onClosed(fileNumber);
       this.#finishOp();
     };
+    const close = (): Promise<void> => table.file.close();
     // Ignore close errors: the file is read-only, and the descriptor is released either way.
-    table.file.close().then(closed, closed);
+    (this.#warmer.forget(table)?.then(close) ?? close()).then(closed, closed);
   }
 
   #finishOp(): void {
