@@ -1,6 +1,10 @@
-/** A PendingMap keeps its entries and their order when it moves to a new Map. */
+/** A PendingMap keeps its entries and their order when it moves to a new Map, and lets deleted ones go. */
+import { setImmediate } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import { PendingMap } from '../src/foundation/pending_map.ts';
+import { seeded } from './seeded.ts';
 import { test } from './suite.ts';
 
 test('a move in the middle of an iteration loses nothing and brings no deleted entry back', () => {
@@ -17,6 +21,35 @@ test('a move in the middle of an iteration loses nothing and brings no deleted e
   }
   assert.equal(seen, ['a', 'c']);
   assert.equal([map.size, map.get(0), map.has(1), map.get(2)], [2, 'a', false, 'c']);
+});
+
+test('random sets, replacements and deletes leave what a Map has, in its order', () => {
+  const random = seeded(1);
+  const [map, model] = [new PendingMap<number, number>(), new Map<number, number>()];
+  for (let step = 0; step < 30_000; step++) {
+    const key = Math.floor(random() * 50);
+    if (random() < 0.5) assert.is(map.delete(key), model.delete(key));
+    else for (const each of [map, model]) each.set(key, step);
+    assert.is(map.get(key), model.get(key));
+    if (step % 100 === 0) assert.equal([...map], [...model]);
+  }
+});
+
+test('a table that the Map has replaced keeps no deleted value alive', async () => {
+  setFlagsFromString('--expose-gc');
+  const map = new PendingMap<number, object>();
+  map.set(0, {});
+  map.set(1, {});
+  const deleted = new WeakRef(map.get(1)!);
+  // A paused iteration holds the first table, as the old generation does until a full collection.
+  const paused = map.values();
+  paused.next();
+  for (let key = 2; key < 100; key++) map.set(key, {});
+  map.delete(1);
+  await setImmediate();
+  runInNewContext('gc')();
+  assert.is(deleted.deref(), undefined);
+  assert.is([...paused].length, 98);
 });
 
 test.run();

@@ -20,6 +20,7 @@ import { acquireLock, QueueElection } from './locks/locks.ts';
 import { MaintenanceAdmin } from './maintenance_admin.ts';
 import { withSignalAndTimeout } from './requests/call_options.ts';
 import { checkKey, storedKeyOf } from './requests/key_range.ts';
+import { KeyRequest } from './requests/key_request.ts';
 import {
   BYTES,
   batchOperations,
@@ -355,8 +356,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     const { core } = this;
     core.checkOpen();
     const stored = storedKeyOf(key, core.limits.maxKeyBytes);
-    const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, core.seenRevision);
-    return { key: stored, level, minRevision, revision, atTimeMs };
+    return new KeyRequest(stored, readOptionsOf(options, core.seenRevision));
   }
 }
 

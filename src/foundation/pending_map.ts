@@ -1,42 +1,54 @@
 /**
  * A Map for requests in flight: entries come and go all the time.
  *
- * Once V8 has promoted a Map's table, it allocates every later table in the old generation too. That garbage
- * keeps finished requests alive and causes full collections. This class moves to a new Map now and then.
+ * A Map replaces its table after some deletions and does not clear the old one. Once V8 has promoted a table,
+ * it allocates every later one in the old generation too, where only a full collection finds it dead. Until
+ * then it would keep finished requests alive, whose promotion causes the next full collection. Therefore:
+ * - The Map holds only positions in an array, and `delete` clears the position.
+ * - The class moves to a new Map now and then, which starts in the young generation again.
  */
 const MIN_SETS_PER_MAP = 4096;
 
 export class PendingMap<Key, Value> {
-  #map = new Map<Key, Value>();
+  #positions = new Map<Key, number>();
+  #values: (Value | undefined)[] = [];
+  #freePositions: number[] = [];
   #sets = 0;
 
   get size(): number {
-    return this.#map.size;
+    return this.#positions.size;
   }
 
   get(key: Key): Value | undefined {
-    return this.#map.get(key);
+    const position = this.#positions.get(key);
+    return position === undefined ? undefined : this.#values[position];
   }
 
   has(key: Key): boolean {
-    return this.#map.has(key);
+    return this.#positions.has(key);
   }
 
   set(key: Key, value: Value): void {
     // Copy only after at least as many sets as there are entries, which keeps the total copying cost linear.
-    if (++this.#sets > MIN_SETS_PER_MAP + this.#map.size) {
-      this.#map = new Map(this.#map);
-      this.#sets = 0;
-    }
-    this.#map.set(key, value);
+    if (++this.#sets > MIN_SETS_PER_MAP + this.size) this.#renew();
+    const position = this.#positions.get(key) ?? this.#freePositions.pop() ?? this.#values.length;
+    this.#positions.set(key, position);
+    this.#values[position] = value;
   }
 
   delete(key: Key): boolean {
-    return this.#map.delete(key);
+    const position = this.#positions.get(key);
+    if (position === undefined) return false;
+    this.#values[position] = undefined;
+    this.#freePositions.push(position);
+    return this.#positions.delete(key);
   }
 
   clear(): void {
-    this.#map = new Map();
+    this.#positions = new Map();
+    this.#values = [];
+    this.#freePositions = [];
+    this.#sets = 0;
   }
 
   /**
@@ -44,10 +56,20 @@ export class PendingMap<Key, Value> {
    * it.
    */
   *[Symbol.iterator](): Generator<[Key, Value]> {
-    for (const entry of this.#map) if (this.#map.has(entry[0])) yield entry;
+    for (const key of this.#positions.keys()) if (this.has(key)) yield [key, this.get(key) as Value];
   }
 
   *values(): Generator<Value> {
     for (const [, value] of this) yield value;
+  }
+
+  /** Also shrinks the array after a burst. */
+  #renew(): void {
+    const positions = this.#positions;
+    const values = this.#values;
+    this.clear();
+    for (const [key, position] of positions)
+      this.#positions.set(key, this.#values.push(values[position]) - 1);
+    values.length = 0;
   }
 }
