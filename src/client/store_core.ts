@@ -14,6 +14,8 @@ import type { CallOptions } from './types/store_types.ts';
 
 /** The largest encode buffer that is reused for the next command. */
 const MAX_REUSED_BUFFER_BYTES = 256 * 1024;
+/** Allocating a smaller buffer costs less than waiting for its write. */
+const MIN_AWAITED_BUFFER_BYTES = 8 * 1024;
 
 export interface StoreOptions extends SessionOptions {
   readonly channel: Channel;
@@ -57,9 +59,16 @@ export class StoreCore {
     this.spareWriter = undefined;
     writeCommand(writer.reset(), command);
     const result = this.channel.write(writer.view(), options, command);
-    // Reuse the buffer only after a synchronous result, because a pending write may still read it.
-    if (!(result instanceof Promise) && writer.sizeBytes <= MAX_REUSED_BUFFER_BYTES)
-      this.spareWriter = writer;
+    if (writer.sizeBytes > MAX_REUSED_BUFFER_BYTES) return result;
+    if (!(result instanceof Promise)) this.spareWriter = writer;
+    else if (writer.sizeBytes >= MIN_AWAITED_BUFFER_BYTES) return this.reuseAfter(result, writer);
+    return result;
+  }
+
+  /** A write that is pending, or has timed out or been cancelled, may still read its buffer. */
+  private async reuseAfter(pending: Promise<CommandResult>, writer: ByteWriter): Promise<CommandResult> {
+    const result = await pending;
+    this.spareWriter = writer;
     return result;
   }
 

@@ -425,4 +425,34 @@ test('half a character is no key: all halves are the same bytes', async () => {
   await kv.close();
 });
 
+test('a large batch reuses the buffer of one that has succeeded, never of one pending or timed out', async () => {
+  const writes: { bytes: Uint8Array; settle(error?: KvError): void }[] = [];
+  const channel = new DirectChannel();
+  channel.write = (bytes) =>
+    new Promise((resolve, reject) => {
+      const apply = () => resolve(channel.store.apply(decodeCommand(bytes.slice())));
+      writes.push({ bytes, settle: (error) => (error === undefined ? apply() : reject(error)) });
+    });
+  const store = createStore({
+    channel,
+    limits: { ...limits, maxValueBytes: 20_000 },
+    ports: realPorts(),
+    maxSessionResults: 1,
+  });
+  const batch = () => store.batch([{ type: 'put', key: 'a', value: new Uint8Array(20_000) }]);
+  const [timedOut, succeeded] = [batch(), batch()];
+  writes[0]!.settle(new KvError('TIMEOUT', 'late'));
+  assert.is((await failureOf(timedOut)).code, 'TIMEOUT');
+  void batch();
+  writes[1]!.settle();
+  await succeeded;
+  void batch();
+  void batch();
+  const buffers = writes.map(({ bytes }) => bytes.buffer);
+  assert.equal(
+    buffers.map((buffer) => buffers.indexOf(buffer)),
+    [0, 1, 2, 1, 4],
+  );
+});
+
 test.run();

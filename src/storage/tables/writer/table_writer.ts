@@ -225,7 +225,9 @@ export class TableWriter {
     const largestRevision = builder.blockF64(block, BLOCK.largestRevision);
     const smallestRevision = builder.blockF64(block, BLOCK.smallestRevision);
     this.#pending = {
-      lastKey: new Uint8Array(builder.lastKey(block)),
+      // The last block's key outlives the builder's buffer.
+      lastKey:
+        block + 1 < builder.blockCount ? builder.lastKey(block) : new Uint8Array(builder.lastKey(block)),
       offset,
       length,
       largestRevision,
