@@ -52,6 +52,27 @@ test('nothing is kept under small synced appends, or on a disk with little room'
   }
 });
 
+test('synced appends that still get zeros ahead recycle files from 8 KiB on', async () => {
+  for (const [sizeBytes, kept] of [
+    [6000, 0],
+    [10_000, 4],
+  ] as const) {
+    const disk = new MemoryDisk();
+    const options = { segmentSizeBytes: 200_000, preallocateBytes: 65_536 };
+    const log = await openLog(disk, options);
+    await append(log, 200, sizeBytes);
+    await log.cut(log.lastIndex());
+    assert.is((await names(disk, '.recycled')).length, kept);
+    await append(log, 120, sizeBytes);
+    assert.equal(await names(disk, '.recycled'), []);
+    const written = contents(log);
+    disk.crash('none', seeded(1));
+    const reopened = await openLog(disk, options);
+    assert.equal(contents(reopened), written);
+    await reopened.close();
+  }
+});
+
 test('a close leaves no kept file and no stale record; after a crash they are a torn tail', async () => {
   for (const crashes of [false, true]) {
     const disk = new MemoryDisk();

@@ -3,7 +3,7 @@
  * segment.
  *
  * If appends are large or unsynced and the disk has ample space, zeroing costs more than it saves. Appends
- * then extend the file past `allocatedEnd`, and obsolete segments are recycled.
+ * then extend the file past `allocatedEnd`. Recycled segments need no zeros either.
  *
  * Invariants:
  * - Zeroing never overlaps an append. Zeros go past `allocatedEnd`, and appends go there only while that
@@ -30,6 +30,8 @@ const ZEROS = new Uint8Array(MAX_STEP_BYTES);
 const RESERVE_BYTES = 64 * 1024;
 /** From this append size on, writing every byte twice costs more than preallocation saves. */
 const LARGE_APPEND_BYTES = 64 * 1024;
+/** From this append size on, segments fill fast enough for recycling, which spares them the zeros. */
+const RECYCLING_APPEND_BYTES = 8 * 1024;
 /** With this much free space, the disk is assumed not to fill up before the next check a second later. */
 const AMPLE_FREE_BYTES = 256 * 1024 * 1024;
 /** The log recycles files only if the disk has ample space beyond this many segments. */
@@ -225,7 +227,8 @@ export class SegmentSpace {
   /** True if the log should recycle the next obsolete segment instead of deleting it. */
   get recycles(): boolean {
     const heldBytes = RECYCLING_SEGMENTS * this.#options.segmentSizeBytes;
-    return !this.#stopped && this.files.canKeep && this.skipsZeros(heldBytes);
+    if (this.#averageAppendBytes < Math.min(this.#largeBytes, RECYCLING_APPEND_BYTES)) return false;
+    return !this.#stopped && this.files.canKeep && this.hasAmpleSpace(heldBytes);
   }
 
   /** Requests space for a pending append of `bytes`. */
