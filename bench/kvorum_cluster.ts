@@ -3,7 +3,7 @@
  * keeps its default of an fsync before every acknowledgement.
  */
 import type { ChildProcess } from 'node:child_process';
-import { mkdirSync, readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connect } from 'kvorum';
@@ -32,8 +32,6 @@ export interface ClusterOptions {
   readonly count?: number;
   /** Address of a NATS server. The nodes serve clients through it and use it as their only peer transport. */
   readonly nats?: string;
-  /** Name of the data directory, to keep several clusters apart. */
-  readonly name?: string;
   /** Returns extra `kvorum serve` flags for a node. */
   flagsOf?(id: number): readonly string[];
   /** Extra client options. */
@@ -46,13 +44,7 @@ export interface ClusterOptions {
  */
 export async function startKvorum(
   options: BenchOptions,
-  {
-    count = NODES,
-    nats,
-    name = nats === undefined ? 'kvorum' : 'kvorum-nats',
-    flagsOf,
-    client: more,
-  }: ClusterOptions = {},
+  { count = NODES, nats, flagsOf, client: more }: ClusterOptions = {},
 ): Promise<KvorumCluster> {
   const ports = await freePorts(count * 3);
   const nodes = Array.from({ length: count }, (_, i) => ({
@@ -62,8 +54,8 @@ export async function startKvorum(
     etcd: `127.0.0.1:${ports[i * 3 + 2]}`,
   }));
   const initialCluster = nodes.map(({ id, peer, client }) => `${id}=${peer}/${client}`).join(',');
-  const directory = join(options.directory, name);
-  mkdirSync(directory, { recursive: true });
+  // A new one: a node that found an earlier cluster's data would keep that cluster's members.
+  const directory = mkdtempSync(join(options.directory, 'kvorum-'));
   const logPath = (id: number): string => join(directory, `node-${id}.log`);
   const children: ChildProcess[] = nodes.map(({ id, peer, client, etcd }) =>
     startChild(

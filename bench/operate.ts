@@ -19,15 +19,18 @@ const keys = makeKeys(KEYS);
 const values = makeValues(randomBytes);
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const plain = await startKvorum(options, { name: 'unwatched' });
+  const plain = await startKvorum(options);
   const monitored = await startKvorum(options, {
-    name: 'watched',
     flagsOf: (id) => ['--audit-dir', join(options.directory, `watched-audit-${id}`)],
   }).catch(async (error: unknown) => {
     await plain.stop();
     throw error;
   });
-  const scrapeTimer = setInterval(() => void scrape(monitored.options.endpoints), SCRAPE_INTERVAL_MS);
+  const scrapes: Promise<void>[] = [];
+  const scrapeTimer = setInterval(
+    () => scrapes.push(scrape(monitored.options.endpoints)),
+    SCRAPE_INTERVAL_MS,
+  );
   try {
     const note = '1 KiB values, three nodes, fsync; with an audit log, scrapes and probes, and without';
     const put =
@@ -48,6 +51,8 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
     ]);
   } finally {
     clearInterval(scrapeTimer);
+    // A stopping node fails its readiness probe.
+    await Promise.allSettled(scrapes);
     await Promise.all([plain.stop(), monitored.stop()]);
   }
 }

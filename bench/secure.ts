@@ -50,7 +50,6 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const secrets = makeSecrets(join(options.directory, 'secrets'));
   const plain = await startKvorum(options);
   const secure = await startKvorum(options, {
-    name: 'secure',
     flagsOf: secrets.flagsOf,
     client: { tls: secrets.client },
   }).catch(async (error: unknown) => {
