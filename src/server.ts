@@ -27,7 +27,7 @@ import { realPorts } from './real_ports.ts';
 import { type AuditTrail, openAuditTrail } from './server/audit_trail.ts';
 import { callObservers } from './server/call_observers.ts';
 import { openDoors } from './server/doors.ts';
-import { checkFounders, type Founders, requireOwnId, withOwnId } from './server/founders.ts';
+import { checkFounders, type Founders, requireOwnId, warnIfAlone, withOwnId } from './server/founders.ts';
 import { type JoinOptions, joinCluster } from './server/join.ts';
 import { serverMetrics } from './server/metrics/server_metrics.ts';
 import { PeerEventLogger } from './server/peer_event_logger.ts';
@@ -172,6 +172,7 @@ async function startNodeAndDoors(
   probes.opened(node);
   peerTls?.checkOwnCertificate(node.identity.nodeId);
   warnIfReadable(resolve(options.path), options.logger);
+  warnIfAlone(options.founders, node.service.knownMembers(), options.logger);
   const natsName = bus === undefined ? undefined : natsNameOfNode(config, node.identity);
   const own = ownAddressesOf(options, node.identity.nodeId, addresses, natsName);
   const ownAddresses = new AddressReconciler({

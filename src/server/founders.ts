@@ -9,6 +9,7 @@ import {
   parseAddress,
   splitPeerAddress,
 } from '../foundation/address.ts';
+import type { Logger } from '../observability/logger.ts';
 import type { Member } from '../raft/types.ts';
 
 const ADDRESS_FORMAT = 'HOST:PORT, an IPv6 host in brackets';
@@ -66,6 +67,19 @@ export function requireOwnId({ id, members }: Founders): number {
   if (!members.some((member) => member.id === id))
     throw new KvError('CONFIG_INVALID', `node ${id} is not in the list of founding members`);
   return id;
+}
+
+/** A directory keeps its members, so an operator who adds a list would wrongly count on replicas. */
+export function warnIfAlone(
+  founders: Founders | undefined,
+  members: readonly Member[],
+  logger: Logger,
+): void {
+  if (members.length !== 1 || founders === undefined || founders.members.length === 1) return;
+  logger.warn('this node is alone, and its data is not replicated: --cluster founds only new clusters', {
+    listed: founders.members.length,
+    correctWith: 'start the other nodes with --join and empty directories, without --id and --cluster',
+  });
 }
 
 function invalidAddressError(id: number, address: string, allowed: string): KvError {
