@@ -10,7 +10,7 @@ const KEYS = ['a', 'b'].map((name) => Buffer.from(name));
 const VALUE = new Uint8Array(1024 * 1024);
 
 /** Opens two tables of 9 MiB, which is two background reads each. These wait for `slow.releaseReads`. */
-async function openSet(fitsInMemory = (_bytes: number) => true) {
+async function openSet(fitsInMemory = (_bytes: number) => true, sizeMib = 9) {
   const disk = await makeDisk();
   const ports = new SteppedPorts();
   const slow = new SlowDisk(disk, ports);
@@ -22,7 +22,7 @@ async function openSet(fitsInMemory = (_bytes: number) => true) {
     fitsInMemory,
   });
   for (const [i, key] of KEYS.entries()) {
-    const records = Array.from({ length: 9 }, (_, n) => recordOf(key, 9 - n, VALUE));
+    const records = Array.from({ length: sizeMib }, (_, n) => recordOf(key, 9 - n, VALUE));
     await set.openTable(await writeTable(disk, 'tables', i + 1, records));
   }
   set.publish([[], [1, 2]]);
@@ -89,6 +89,13 @@ test('fast reads start nothing, nor do slow ones while the tables exceed the mem
   slow.readMs = 20;
   lookUp(0, 8);
   assert.is(await backgroundReads(), 2);
+  await set.close();
+});
+
+test('a small table is never read through', async () => {
+  const { set, lookUp, backgroundReads } = await openSet(undefined, 1);
+  lookUp(0, 20);
+  assert.is(await backgroundReads(), 0);
   await set.close();
 });
 

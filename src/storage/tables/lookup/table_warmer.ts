@@ -16,7 +16,7 @@ import type { OpenTable } from './open_table.ts';
 const MIB = 1024 * 1024;
 /** Large, because only one read can start per turn of the event loop, and cold turns are long. */
 const CHUNK_BYTES = 8 * MIB;
-/** A table is queued at one slow read for this many of its bytes. */
+/** A table is queued at one slow read for this many of its bytes. Smaller tables are left to lookups. */
 const BYTES_PER_SLOW_READ = 2 * MIB;
 /** A preempted read seems slow too. */
 const MIN_SLOW_READS = 8;
@@ -38,6 +38,7 @@ export class TableWarmer {
 
   /** Counts a read that has probably waited for the disk. */
   recordSlowRead(table: OpenTable): void {
+    if (table.info.fileBytes < BYTES_PER_SLOW_READ) return;
     const nowMs = this.#clock.monotonicMs();
     if (nowMs >= this.#periodEndMs) {
       this.#slowReads.clear();
