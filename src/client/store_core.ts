@@ -14,7 +14,7 @@ import type { CallOptions } from './types/store_types.ts';
 
 /** The largest encode buffer that is reused for the next command. */
 const MAX_REUSED_BUFFER_BYTES = 256 * 1024;
-/** Allocating a smaller buffer costs less than waiting for its write. */
+/** An asynchronous write's buffer is reused from this size on. Below it, the extra promise costs more. */
 const MIN_AWAITED_BUFFER_BYTES = 8 * 1024;
 
 export interface StoreOptions extends SessionOptions {

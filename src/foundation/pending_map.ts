@@ -1,11 +1,11 @@
 /**
- * A Map for requests in flight: entries come and go all the time.
+ * A map for short-lived entries, such as requests in flight, that keeps them out of V8's old generation.
  *
- * A Map replaces its table after some deletions and does not clear the old one. Once V8 has promoted a table,
- * it allocates every later one in the old generation too, where only a full collection finds it dead. Until
- * then it would keep finished requests alive, whose promotion causes the next full collection. Therefore:
- * - The Map holds only positions in an array, and `delete` clears the position.
- * - The class moves to a new Map now and then, which starts in the young generation again.
+ * A built-in Map rehashes into a new table after enough deletions, and the old table keeps its references.
+ * Once one table is promoted, all later ones are allocated in the old generation. Their stale references then
+ * keep finished requests alive until a full collection. This class avoids that in two ways:
+ * - Values live in an array whose slots `delete` clears. The Map holds only their positions.
+ * - The Map is replaced periodically, so that it starts in the young generation again.
  */
 const MIN_SETS_PER_MAP = 4096;
 

@@ -14,6 +14,7 @@ import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';
 import type { IndexView } from '../format/index_section.ts';
+import { totalFileBytes } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import { BlockCache, ENTRY_BYTES } from './block_cache.ts';
 import { BlockSource } from './block_source.ts';
@@ -81,7 +82,6 @@ export class TableSet {
   readonly #opening = new Set<number>();
   #current: TableVersion;
   #metaBytes = 0;
-  #fileBytes = 0;
   #closed = false;
   /** Number of pending opens, lookups, pins and file closes. `close` waits for them. */
   #pendingOps = 0;
@@ -97,7 +97,8 @@ export class TableSet {
     this.#budget = new ReadBudget(options.ports.clock);
     this.#warmer = new TableWarmer(
       options.ports.clock,
-      () => options.fitsInMemory?.(this.#fileBytes) === true,
+      () =>
+        options.fitsInMemory?.(totalFileBytes([...this.#tables.values()].map(({ info }) => info))) === true,
     );
     this.#source = new BlockSource(this.memory, scratch, this.#cache, this.#budget, this.#warmer);
     this.#current = new TableVersion(this.memory, []);
@@ -132,7 +133,6 @@ export class TableSet {
       this.#tables.set(fileNumber, table);
       this.#byAddress.set(table.address, table);
       this.#metaBytes += table.bytes;
-      this.#fileBytes += info.fileBytes;
       this.#cache.reserveForMetadata(this.#metaBytes);
       if (this.#closed) this.#closeTable(table);
     } finally {
@@ -397,7 +397,6 @@ export class TableSet {
     this.#tables.delete(fileNumber);
     this.#byAddress.delete(table.address);
     this.#metaBytes -= table.bytes;
-    this.#fileBytes -= table.info.fileBytes;
     this.#cache.drop(this.memory.u32[(table.address + 24) >>> 2]!, table.info.blockCount);
     this.memory.retire(table.address, table.bytes);
     this.#pendingOps++;

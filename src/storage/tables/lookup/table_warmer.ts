@@ -52,7 +52,7 @@ export class TableWarmer {
     if (this.#running === undefined) this.#warmNext(Buffer.allocUnsafeSlow(CHUNK_BYTES));
   }
 
-  /** Stops reading a table. While a read of it runs, returns a promise: the file must stay open. */
+  /** Cancels a table's warming. If a read is in flight, close the file only after the returned promise. */
   forget(table: OpenTable): Promise<void> | undefined {
     this.#slowReads.delete(table);
     this.#queue.delete(table);
