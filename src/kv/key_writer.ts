@@ -2,7 +2,7 @@
  * Writes key versions at the current command's revision, together with their index rows and watch events.
  *
  * Invariants:
- * - Every write or delete of a user key goes through this class.
+ * - Every write or delete of a user key goes through this class, which keeps the version cache current.
  * - A version, its index rows and its event share one revision and subRevision.
  * - Events are published once per command, in subRevision order.
  * - Records in results and events are copies.
@@ -18,6 +18,7 @@ import { leaseRowKey } from './model/lease_rows.ts';
 import { MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
 import { EMPTY_BYTES } from './model/records.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
+import type { VersionCache } from './version_cache.ts';
 
 /** The revision of a new, empty store, as in etcd. */
 export const FIRST_REVISION = 1;
@@ -45,17 +46,24 @@ export class KeyWriter {
   private readonly engine: KvEngine;
   private readonly leases: LeaseTable;
   private readonly quotas: QuotaTable;
+  private readonly versions: VersionCache;
   private events: KvEvent[] = [];
 
-  constructor(engine: KvEngine, leases: LeaseTable, quotas: QuotaTable) {
+  constructor(engine: KvEngine, leases: LeaseTable, quotas: QuotaTable, versions: VersionCache) {
     this.engine = engine;
     this.leases = leases;
     this.quotas = quotas;
+    this.versions = versions;
   }
 
   /** Whether the event listener needs previous versions. */
   get needsPrevious(): boolean {
     return this.onEvents !== undefined && this.eventsWithPrevious;
+  }
+
+  /** Returns true if a put of this key without `prevKv` would not read the previous record. */
+  skipsRead(key: Uint8Array): boolean {
+    return !this.needsPrevious && !this.quotas.active && this.versions.find(key);
   }
 
   /**
@@ -72,9 +80,12 @@ export class KeyWriter {
   ): StoredRecord | undefined {
     const revision = this.revision;
     const isWatched = this.onEvents !== undefined && this.isWatched(key);
-    const old = this.engine.latest(key);
-    let createRevision = revision;
-    let version = 1;
+    const { versions } = this;
+    const copiesPrevious = prevKv || (isWatched && this.eventsWithPrevious);
+    const isCached = versions.find(key) && !copiesPrevious && !this.quotas.active;
+    const old = isCached ? undefined : this.engine.latest(key);
+    let createRevision = isCached ? versions.createRevision : revision;
+    let version = isCached ? versions.version + 1 : 1;
     let oldExpiresAtMs = 0;
     let oldLease = 0n;
     let previous: StoredRecord | undefined;
@@ -83,7 +94,7 @@ export class KeyWriter {
       version = old.version + 1;
       oldExpiresAtMs = old.expiresAtMs;
       oldLease = old.lease;
-      if (prevKv || (isWatched && this.eventsWithPrevious)) previous = copyRecord(old);
+      if (copiesPrevious) previous = copyRecord(old);
     }
     if (this.quotas.active) {
       if (version === 1) this.quotas.addUsage(key, quotaBytes(key, value), 1);
@@ -91,6 +102,8 @@ export class KeyWriter {
     }
     const expiresAtMs = ttlMs === 0 ? 0 : this.expiryAfter(ttlMs);
     this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, expiresAtMs);
+    if (expiresAtMs === 0 && lease === 0n) versions.set(key, createRevision, version);
+    else versions.invalidate(key);
     if (expiresAtMs !== oldExpiresAtMs) this.moveExpiryRow(key, oldExpiresAtMs, expiresAtMs, sub);
     if (lease !== oldLease) this.moveLeaseRow(key, oldLease, lease, sub);
     if (isWatched) {
@@ -129,6 +142,7 @@ export class KeyWriter {
       this.quotas.addUsage(victim.key, -quotaBytes(victim.key, record.value), -1);
     }
     this.engine.put(victim.key, EMPTY_BYTES, revision, 0, 0, sub, FLAG_TOMBSTONE, 0n, 0);
+    this.versions.invalidate(victim.key);
     if (victim.expiresAtMs !== 0) this.moveExpiryRow(victim.key, victim.expiresAtMs, 0, sub);
     if (victim.lease !== 0n) this.moveLeaseRow(victim.key, victim.lease, 0n, sub);
     if (this.onEvents === undefined || !this.isWatched(victim.key)) return;

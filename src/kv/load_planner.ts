@@ -1,12 +1,12 @@
 /**
  * Computes what a command will read, so that the node can prefetch it before applying the command.
  *
- * Invariant: the plan covers every key and range that `StateMachine.apply` reads, in any branch. Range limits
- * and the need for values are estimates, because earlier commands in the same entry can change them. Apply
- * itself reads any data that was not prefetched.
+ * Invariant: the plan covers every key and range that `StateMachine.apply` reads, in any branch. Range
+ * limits, the need for values and hits of the version cache are estimates, because earlier commands can
+ * change them. Apply itself reads any data that was not prefetched.
  */
 import type { KeyVersion, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
-import type { Command, DeleteOp, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
+import type { Command, DeleteOp, Operation, PlainCommand, PutOp, RangeOp, TxnBody } from './model/command.ts';
 import { leaseIndexLoads, leaseRows } from './model/lease_rows.ts';
 import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_selection.ts';
 
@@ -20,10 +20,15 @@ export class LoadPlanner {
   /** Maximum number of keys to load per range. */
   private rangeKeyLimit = 0;
   private readonly needsDeletedValues: () => boolean;
+  private readonly skipsRead: (key: Uint8Array) => boolean;
 
-  /** @param needsDeletedValues whether the values of deleted keys are needed even without `prevKv` */
-  constructor(needsDeletedValues: () => boolean) {
+  /**
+   * @param needsDeletedValues whether the values of deleted keys are needed even without `prevKv`
+   * @param skipsRead whether a plain put of a key needs no read
+   */
+  constructor(needsDeletedValues: () => boolean, skipsRead: (key: Uint8Array) => boolean) {
     this.needsDeletedValues = needsDeletedValues;
+    this.skipsRead = skipsRead;
   }
 
   /**
@@ -41,6 +46,7 @@ export class LoadPlanner {
           this.addDelete(operation, request);
           return request;
         }
+        if (operation.type === 'put' && this.readsNothing(operation)) return EMPTY_REQUEST;
         this.oneKey[0] = operation.key;
         return this.oneKeyRequest;
       }
@@ -85,10 +91,17 @@ export class LoadPlanner {
         case 'delete':
           this.addDelete(operation, request);
           break;
+        case 'put':
+          if (!this.readsNothing(operation)) request.keys.push(operation.key);
+          break;
         default:
           request.keys.push(operation.key);
       }
     }
+  }
+
+  private readsNothing({ key, lease, prevKv, ignoreValue, ignoreLease }: PutOp): boolean {
+    return !prevKv && !ignoreValue && !ignoreLease && lease === 0n && this.skipsRead(key);
   }
 
   private addRange(operation: RangeOp, request: MutableLoadRequest): void {

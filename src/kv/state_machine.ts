@@ -41,11 +41,14 @@ import { type QuotaState, QuotaTable } from './quotas.ts';
 import { failed, type SessionState, SessionTable } from './sessions.ts';
 import { TimeIndex, type TimeRows } from './time_index.ts';
 import { Transactions } from './transactions.ts';
+import { VersionCache } from './version_cache.ts';
 
 export interface StateMachineOptions {
   readonly engine: KvEngine;
   /** This node's settings. Used only for log entries from older builds (see `legacyEntryLimits`). */
   readonly limits: StateMachineLimits;
+  /** Memory for the version cache. Default: 0. REQUIRES: the engine can read keys that were not loaded. */
+  readonly versionCacheBytes?: number;
 }
 
 /** The replicated state that lives outside the storage engine. Encoded by wire/state_codec.ts. */
@@ -77,6 +80,7 @@ export class StateMachine {
   readonly alarms = new AlarmTable();
   /** Callers must not modify this table. */
   readonly quotas = new QuotaTable();
+  readonly versionCache: VersionCache;
 
   private readonly engine: KvEngine;
   /** Limits for log entries that carry none. */
@@ -94,7 +98,8 @@ export class StateMachine {
   constructor(options: StateMachineOptions) {
     this.engine = options.engine;
     this.legacyLimits = legacyEntryLimits(options.limits);
-    this.writer = new KeyWriter(options.engine, this.leases, this.quotas);
+    this.versionCache = new VersionCache(options.versionCacheBytes ?? 0);
+    this.writer = new KeyWriter(options.engine, this.leases, this.quotas, this.versionCache);
     this.transactions = new Transactions({
       engine: options.engine,
       writer: this.writer,
@@ -103,7 +108,10 @@ export class StateMachine {
       compactRevision: () => this.compactedAt,
     });
     this.leaseCommands = new Leases(options.engine, this.writer, this.leases);
-    this.loads = new LoadPlanner(() => this.writer.needsPrevious || this.quotas.active);
+    this.loads = new LoadPlanner(
+      () => this.writer.needsPrevious || this.quotas.active,
+      (key) => this.writer.skipsRead(key),
+    );
     this.auth = new AuthTable((session) => this.sessions.has(session));
   }
 
@@ -247,6 +255,7 @@ export class StateMachine {
     this.entryIndex = 0;
     this.writer.timeMs = state.timeMs;
     this.writer.discardEvents();
+    this.versionCache.reset();
     this.sessions.restore(state.sessions, state.lastSessionId);
     this.auth.restore(state.auth);
     this.leases.restore(state.leases);

@@ -153,7 +153,7 @@ const storage = z.strictObject({
   blockCacheBytes: integer(
     0,
     1536 * MIB,
-    'Tables: the most memory for cached blocks; the cache grows only as blocks are read. Without this setting: a quarter of the memory that the process may use, and no growth while memory is short.',
+    'Tables: the most memory for cached blocks; the cache grows only as blocks are read. Without this setting: a quarter of the memory that the process may use, and no growth while memory is short. Version numbers of overwritten keys take up to an eighth more.',
   ).optional(),
   compression: z
     .enum(['none', 'lz4'])

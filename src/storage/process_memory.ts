@@ -37,3 +37,8 @@ export function mayRetainMemtables(memory: ProcessMemory, sizeBytes: number): bo
   const { blockCacheBytes, cacheMayGrow } = automaticCache(memory);
   return sizeBytes <= blockCacheBytes / 4 && cacheMayGrow();
 }
+
+/** The version cache may take an eighth as much as the block cache. */
+export function versionCacheBytes(memory: ProcessMemory, blockCacheBytes: number | undefined): number {
+  return Math.floor((blockCacheBytes ?? automaticCache(memory).blockCacheBytes) / 8);
+}

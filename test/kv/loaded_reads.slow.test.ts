@@ -44,6 +44,7 @@ test('results and state are the same, whatever the memory holds and whatever the
         new Replica(createEngine(new ColdTree(await tablesTree()), 1), limits),
         new Replica(createEngine(new ColdTree(await tablesTree()), 2_000), limits),
         new Replica(createEngine(new ColdTree(await tablesTree())), limits),
+        new Replica(createEngine(new ColdTree(await tablesTree())), limits, MIB),
       ];
       // One replica has an event listener that requests previous values.
       replicas[4]!.machine.writer.onEvents = () => undefined;

@@ -59,10 +59,14 @@ export class Replica {
   private readonly limits: StateMachineLimits;
 
   /** @param limits the limits recorded in each log entry */
-  constructor(engine: StorageEngine | PlainEngine, limits: StateMachineLimits = LIMITS) {
+  constructor(
+    engine: StorageEngine | PlainEngine,
+    limits: StateMachineLimits = LIMITS,
+    versionCacheBytes = 0,
+  ) {
     this.engine = engine;
     this.limits = limits;
-    this.machine = new StateMachine({ engine: engine satisfies KvEngine, limits });
+    this.machine = new StateMachine({ engine: engine satisfies KvEngine, limits, versionCacheBytes });
   }
 
   async entry(commands: readonly Command[], timeMs: number): Promise<CommandResult[]> {

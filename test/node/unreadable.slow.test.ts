@@ -286,4 +286,32 @@ test('writes of a lone node keep their order, though one of them waits for what 
   }
 });
 
+test('a repeated overwrite reads no table, until the node knows of damage', async () => {
+  const lab = await startWithData(1, {
+    ...CONFIG,
+    storage: { ...CONFIG.storage, blockCacheBytes: 512 * KIB },
+  });
+  try {
+    const { store } = await lab.leader();
+    const disk = lab.disks.get(1)!;
+    for (const key of [keyOf(3), keyOf(50), 'last'])
+      await store.put(key, `<value of ${key}>`.padEnd(8 * KIB));
+    for (let i = 0; i < 30; i++) await store.put(`more-${i}`, 'p'.repeat(40 * KIB));
+    await until(() => hasTable(disk, 'last'), 'the overwrites in a table', WAIT_MS);
+    await until(
+      () => lab.nodes.get(1)!.node.service.status().metrics['storage_frozen_memtables'] === 0,
+      'flushes',
+      WAIT_MS,
+    );
+    const faults = new ReadFaultInjector(disk, false);
+    assert.is(await faults.countReads(() => store.put(keyOf(3), 'third')), 0);
+    assert.is((await store.getEntry(keyOf(3)))?.version, 3);
+    assertUnreadable(await faults.during(1, () => failureIfAny(store.get(keyOf(90)))), 'a get');
+    assertUnreadable(await faults.during(1, () => failureIfAny(store.put(keyOf(50), 'third'))), 'a put');
+    faults.end();
+  } finally {
+    await lab.stop();
+  }
+});
+
 test.run();

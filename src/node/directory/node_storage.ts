@@ -30,7 +30,7 @@ import { StorageEngine } from '../../storage/engine/engine.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
 import { openTree } from '../../storage/open_tree.ts';
-import { mayRetainMemtables, processMemory } from '../../storage/process_memory.ts';
+import { mayRetainMemtables, processMemory, versionCacheBytes } from '../../storage/process_memory.ts';
 import type { SharedReads } from '../../storage/shared/shared_reads.ts';
 import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
@@ -151,7 +151,12 @@ async function openLocked(
   });
   opened.push(engine);
 
-  const stateMachine = new StateMachine({ engine, limits: config.limits });
+  const stateMachine = new StateMachine({
+    engine,
+    limits: config.limits,
+    versionCacheBytes:
+      tree.getNow === undefined ? 0 : versionCacheBytes(processMemory(), config.storage.blockCacheBytes),
+  });
   const { known, lost } = await startupState(context, engine.durable, damage);
   if (known.state !== undefined) stateMachine.restore(known.state.kv);
   await alignLog(log, known);

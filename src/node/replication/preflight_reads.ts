@@ -25,8 +25,8 @@ export function checkReadable(
   revision: number,
 ): Promise<void> | undefined {
   const { keys, ranges, older, naming } = request;
-  if (keys.length === 1 && ranges.length === 0 && older === undefined && naming === undefined)
-    return engine.checkReadable(keys[0]!) ?? undefined;
+  if (keys.length <= 1 && ranges.length === 0 && older === undefined && naming === undefined)
+    return keys.length === 0 ? undefined : (engine.checkReadable(keys[0]!) ?? undefined);
   const pendingReads: Promise<unknown>[] = [];
   const wait = (answer: unknown): void => {
     if (answer instanceof Promise) pendingReads.push(answer);

@@ -63,7 +63,11 @@ export class ReplicationParts {
     const tickMs = config.raft.tickMs;
     const fail = (error: unknown): void => this.readyLoop.fail(error);
     engine.onFailure = fail;
-    engine.onDamage = (error) => hooks.onDamage(error, false);
+    engine.onDamage = (error) => {
+      // A replay would need the records that cached overwrites skip.
+      stateMachine.versionCache.suspend();
+      hooks.onDamage(error, false);
+    };
     log.onFailure = fail;
 
     this.transport = new GuardedTransport(options.transport(identity), ports.timers);

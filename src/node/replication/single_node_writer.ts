@@ -112,7 +112,9 @@ export class SingleNodeWriter {
       this.#valueOffset = valueOffset;
     }
     operation.ttlMs = ttlMs;
-    if (mustWait(this.#options.engine.checkReadable(operation.key))) return undefined;
+    const { engine, stateMachine } = this.#options;
+    if (!stateMachine.writer.skipsRead(operation.key) && mustWait(engine.checkReadable(operation.key)))
+      return undefined;
     return this.#write(entry.end(end), timeMs, this.#command, undefined, timeoutMs);
   }
 

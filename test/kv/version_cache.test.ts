@@ -1,0 +1,142 @@
+/** Tests the version cache against a Map, and the state machine with the cache against one without it. */
+import * as fc from 'fast-check';
+import * as assert from 'uvu/assert';
+import type { Command } from '../../src/kv/model/command.ts';
+import { StateMachine } from '../../src/kv/state_machine.ts';
+import { hashOf, VersionCache } from '../../src/kv/version_cache.ts';
+import { bytes } from '../bytes.ts';
+import { test } from '../suite.ts';
+import { key, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';
+import { PlainEngine } from './plain_engine.ts';
+import { anyCommand } from './random_commands.ts';
+import { MIB, Replica } from './replicas.ts';
+
+function store(cache: VersionCache, name: string, createRevision: number, version: number): void {
+  cache.find(bytes(name));
+  cache.set(bytes(name), createRevision, version);
+}
+
+function cached(cache: VersionCache, name: string): [number, number] | undefined {
+  return cache.find(bytes(name)) ? [cache.createRevision, cache.version] : undefined;
+}
+
+test('an overwrite admits a key; an insert only updates one that is there', () => {
+  const cache = new VersionCache(MIB);
+  store(cache, 'a', 5, 1);
+  assert.is(cache.sizeBytes, 0);
+  store(cache, 'a', 2 ** 53 - 1, 2 ** 40);
+  assert.equal(cached(cache, 'a'), [2 ** 53 - 1, 2 ** 40]);
+  cache.invalidate(bytes('a'));
+  assert.is(cached(cache, 'a'), undefined);
+  store(cache, 'a', 9, 1);
+  assert.equal(cached(cache, 'a'), [9, 1]);
+});
+
+test('keys of up to 255 bytes are cached, and a longer one disturbs no other', () => {
+  const cache = new VersionCache(MIB);
+  store(cache, 'k'.repeat(255), 1, 2);
+  store(cache, 'k'.repeat(256), 3, 4);
+  assert.equal(cached(cache, 'k'.repeat(255)), [1, 2]);
+  assert.is(cached(cache, 'k'.repeat(256)), undefined);
+});
+
+test('a cache that is disabled or suspended holds nothing', () => {
+  const disabled = new VersionCache(0);
+  store(disabled, 'a', 1, 2);
+  assert.is(disabled.sizeBytes, 0);
+  const cache = new VersionCache(MIB);
+  store(cache, 'a', 1, 2);
+  cache.suspend();
+  store(cache, 'b', 1, 2);
+  assert.equal([cached(cache, 'a'), cached(cache, 'b')], [undefined, undefined]);
+  cache.reset();
+  store(cache, 'b', 1, 3);
+  assert.equal(cached(cache, 'b'), [1, 3]);
+});
+
+test('it holds all keys that fit; past its limit it forgets, and never answers wrongly', () => {
+  const count = 20_000;
+  const nameOf = (n: number) => `${n}`.padEnd(n % 50 === 0 ? 250 : 12, '.');
+  for (const limitBytes of [41_000, 300_000, 4 * MIB]) {
+    const cache = new VersionCache(limitBytes);
+    for (const version of [2, 3]) for (let n = 0; n < count; n++) store(cache, nameOf(n), n, version);
+    assert.ok(cache.sizeBytes <= limitBytes, `${cache.sizeBytes} of ${limitBytes} bytes`);
+    let hits = 0;
+    for (let n = 0; n < count; n++) {
+      const found = cached(cache, nameOf(n));
+      if (found === undefined) continue;
+      assert.equal(found, [n, 3]);
+      hits++;
+    }
+    assert.ok(hits >= Math.min(count, limitBytes / 200), `${hits} hits in ${limitBytes} bytes`);
+  }
+});
+
+test('keys with the same hash are told apart', () => {
+  const [first, second] = ['costarring', 'liquid'];
+  const [third, fourth] = ['declinate', 'macallums'];
+  assert.is(hashOf(bytes(first)), hashOf(bytes(second)));
+  assert.is(hashOf(bytes(third)), hashOf(bytes(fourth)));
+  const cache = new VersionCache(MIB);
+  for (const name of [first, third]) store(cache, name, 1, 2);
+  for (const name of [second, fourth]) assert.is(cached(cache, name), undefined);
+  store(cache, fourth, 7, 8);
+  assert.equal(cached(cache, third), [1, 2]);
+  assert.equal(cached(cache, fourth), [7, 8]);
+});
+
+test('keys that crowd one slot are turned away', () => {
+  const crowd: string[] = [];
+  // The top bits select the shard, and the low bits the slot.
+  for (let n = 0; crowd.length < 40; n++) if ((hashOf(bytes(`${n}`)) & 0xfc00007f) === 0) crowd.push(`${n}`);
+  const cache = new VersionCache(MIB);
+  for (const [n, name] of crowd.entries()) store(cache, name, n, 2);
+  for (const [n, name] of crowd.entries()) assert.equal(cached(cache, name), n < 32 ? [n, 2] : undefined);
+});
+
+test('a repeated overwrite reads nothing, unless it needs the previous record', () => {
+  const engine = new PlainEngine();
+  const machine = new StateMachine({ engine, limits: LIMITS, versionCacheBytes: MIB });
+  const latest = engine.latest.bind(engine);
+  let reads = 0;
+  engine.latest = (stored) => {
+    reads++;
+    return latest(stored);
+  };
+  let index = 0;
+  const isRead = (command: Command): boolean => {
+    const isPlanned = machine.reads(command).keys.length > 0;
+    reads = 0;
+    machine.apply({ index: ++index, term: 1, timeMs: 1_000, limits: LIMITS }, command);
+    assert.is(isPlanned, reads > 0, 'the plan names what the command reads');
+    return isPlanned;
+  };
+  const plain = write(put('a', 'x'));
+  assert.equal([plain, plain, plain, txn([put('a', 'y')])].map(isRead), [true, true, false, false]);
+  assert.equal([latest(key('a'))?.createRevision, latest(key('a'))?.version], [2, 4]);
+  assert.ok(isRead(write(put('a', 'x', { prevKv: true }))));
+  assert.equal([write(put('a', 'x', { ttlMs: 50 })), plain, plain].map(isRead), [false, true, false]);
+  assert.equal([write(remove('a')), plain, plain].map(isRead), [true, true, false]);
+  machine.restore(machine.captureState());
+  assert.equal([plain, plain].map(isRead), [true, false]);
+  machine.writer.onEvents = () => undefined;
+  machine.writer.eventsWithPrevious = true;
+  assert.ok(isRead(plain));
+});
+
+test('random commands give the same results and records with and without the cache', async () => {
+  const leases = [7n, 8n].map((lease): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e9 }));
+  const property = fc.asyncProperty(fc.array(anyCommand, { minLength: 60 }), async (commands) => {
+    const engines = [new PlainEngine(), new PlainEngine()] as const;
+    const [plain, caching] = [new Replica(engines[0]), new Replica(engines[1], LIMITS, MIB)];
+    for (const [n, command] of [...leases, ...commands].entries())
+      assert.equal(
+        await caching.entry([command], 1_000 + 3 * n),
+        await plain.entry([command], 1_000 + 3 * n),
+      );
+    assert.equal(engines[1].chains, engines[0].chains);
+  });
+  await fc.assert(property, { numRuns: 40 });
+});
+
+test.run();
