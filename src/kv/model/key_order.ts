@@ -11,7 +11,8 @@ export function equalKeys(a: Uint8Array, b: Uint8Array): boolean {
 
 /** 32-bit FNV-1a hash. Callers must compare the keys to resolve collisions. */
 export function hashKey(key: Uint8Array): number {
-  let hash = 0x811c9dc5;
+  // Signed, so that the loop stays in 32-bit integers.
+  let hash = 0x811c9dc5 | 0;
   for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ (key[at] as number), 0x01000193);
   return hash;
 }
