@@ -2,7 +2,8 @@
  * Replicated puts without Raft: three processes, TCP, group commit and a majority of fdatasyncs.
  *
  * - `ceiling` overwrites one preallocated file, and only its leader keeps the values, in a Map.
- * - `floor` stores the data on every node: checksums, log, memtable and flush (bare_writer.ts).
+ * - `floor` stores the data on every node: checksums, log, memtable and flush (bare_writer.ts). It also
+ *   answers linearizable gets (bare_reads.ts).
  */
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -11,18 +12,19 @@ import { fileURLToPath } from 'node:url';
 import type { Peer } from '../cluster_peer.ts';
 import { forkChild, freePorts, rejectOnExit, residentMb, stopChild } from '../processes.ts';
 import { batchPerTurn, dial } from './bare_log_stream.ts';
+import { readsFrom } from './bare_reads.ts';
 
 const PROGRAM = fileURLToPath(new URL('./bare_log_node.js', import.meta.url));
 
 export async function startBareLog(kind: 'ceiling' | 'floor', directory: string): Promise<Peer> {
-  const [leaderPort = 0, ...followerPorts] = await freePorts(3);
+  const allPorts = await freePorts(6);
   const children: ChildProcess[] = [];
-  for (const ports of [...followerPorts.map((port) => [port]), [leaderPort, ...followerPorts]]) {
+  for (const ports of [allPorts.slice(2, 4), allPorts.slice(4), allPorts]) {
     const child = forkChild(PROGRAM, [kind, join(directory, `bare-log-${ports[0]}`), ...ports.map(String)]);
     children.push(child);
     await Promise.race([once(child, 'message'), rejectOnExit([child])]);
   }
-  const socket = await dial(leaderPort);
+  const [socket, readSocket] = await Promise.all([dial(allPorts[0]!), dial(allPorts[1]!)]);
   const send = batchPerTurn((bytes) => socket.write(bytes));
   const waiting: (() => void)[] = [];
   socket.on('data', (acks) => {
@@ -36,9 +38,11 @@ export async function startBareLog(kind: 'ceiling' | 'floor', directory: string)
         send(key);
         send(value);
       }),
+    ...(kind === 'floor' && { get: readsFrom(readSocket) }),
     residentMb: () => residentMb(children.map(({ pid }) => pid)),
     async stop() {
       socket.destroy();
+      readSocket.destroy();
       await Promise.all(children.map(stopChild));
     },
   };

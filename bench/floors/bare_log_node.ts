@@ -1,5 +1,6 @@
 /**
- * One process of the bare replicated log: `node bare_log_node.js KIND PATH PORT [FOLLOWER_PORT...]`.
+ * One process of the bare replicated log: `node bare_log_node.js KIND PATH PORTS [FOLLOWER_PORTS...]`. Each
+ * process has two ports: one for the log, one for reads.
  *
  * It appends what it receives with group commit. A leader also sends it to its followers, and acknowledges a
  * record once a majority has synced it.
@@ -9,11 +10,14 @@ import { fdatasync, fsyncSync, openSync, writeSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { KEY_BYTES } from '../engine/data.ts';
 import { batchPerTurn, dial, HOST } from './bare_log_stream.ts';
+import { serveReads } from './bare_reads.ts';
 import { BareWriter, ENTRY_BYTES } from './bare_writer.ts';
 
 const FILE_BYTES = 256 * 1024 * 1024;
 
-const [, , kind, path = '', port, ...followerPorts] = process.argv;
+const [, , kind, path = '', ...ports] = process.argv;
+const [port, ...followerPorts] = ports.filter((_, i) => i % 2 === 0).map(Number);
+const [readPort = 0, ...followerReadPorts] = ports.filter((_, i) => i % 2 === 1).map(Number);
 const zeros = Buffer.alloc(1024 * 1024);
 
 /** Opens a preallocated file as a circular log. */
@@ -32,7 +36,8 @@ function openRing(): Pick<BareWriter, 'log' | 'append'> {
 }
 
 const storage = kind === 'ceiling' ? openRing() : await BareWriter.open(path, true);
-const followers = await Promise.all(followerPorts.map((text) => dial(Number(text))));
+const followers = await Promise.all(followerPorts.map(dial));
+await serveReads(readPort, followerReadPorts);
 
 function serve(sender: Socket): void {
   /** Count of durable records on this process, then on each follower. */
@@ -83,4 +88,4 @@ function serve(sender: Socket): void {
   sender.on('data', batchPerTurn(append));
 }
 
-createServer({ noDelay: true }, serve).listen(Number(port), HOST, () => process.send?.('listening'));
+createServer({ noDelay: true }, serve).listen(port, HOST, () => process.send?.('listening'));

@@ -4,12 +4,12 @@
  * key order, revisions or compaction.
  *
  * - Write: one checksum and one `pwrite` for the log, one copy into a memtable. Another thread checksums,
- *   writes and syncs each full memtable. An overwrite first reads and checks the block with the old version.
+ *   writes and syncs each full memtable.
  * - Get: one copy from a known address, and a promise.
  * - Scan: reads the tables, checks each block, and yields one object with two views per entry.
  */
 
-import { fstatSync, readSync } from 'node:fs';
+import { readSync } from 'node:fs';
 import { crc32 } from 'node:zlib';
 import { type Dataset, KEY_BYTES } from '../engine/data.ts';
 import { type Durability, type EngineStore, LOAD_BATCH, type ScanTotals } from '../engine/peer.ts';
@@ -60,18 +60,9 @@ export async function openBareStore(directory: string, _: Durability, data: Data
   };
   cache ??= sharedValues(data);
   const copyValue = valueReader(cache);
-  const overwrites = fstatSync(tables).size > 0;
-  const block = Buffer.alloc(BLOCK_BYTES);
-  const put = (n: number): Promise<void> => {
-    if (overwrites) {
-      readSync(tables, block, 0, BLOCK_BYTES, data.keys.id(n) * ENTRY_BYTES);
-      crc32(block);
-    }
-    return write(data, n, 1);
-  };
   const note = 'log, memtable and flush, without an index';
   return {
-    puts: [{ note, operation: { kind: 'promise', run: put } }],
+    puts: [{ note, operation: { kind: 'promise', run: (n) => write(data, n, 1) } }],
     get: {
       kind: 'read',
       run: async (n) => copyValue(data.keys.id(n)),
