@@ -8,6 +8,7 @@
  * - Records in results and events are copies.
  */
 
+import { isCorruptionError } from '../errors.ts';
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { expiryRowKey } from './expiry.ts';
@@ -36,6 +37,11 @@ export class KeyWriter {
    * unset.
    */
   watches: ((key: Uint8Array) => boolean) | undefined = undefined;
+  /**
+   * Set only to salvage a store. Returns whether a put may treat its key as new, although the previous record
+   * is damaged.
+   */
+  mayRestartKey: ((key: Uint8Array) => boolean) | undefined = undefined;
   /** The revision of the latest write. A command increments it before writing. */
   revision: number = FIRST_REVISION;
   /** The store's clock: the largest entry time so far, wall-clock milliseconds. */
@@ -82,8 +88,9 @@ export class KeyWriter {
     const isWatched = this.onEvents !== undefined && this.isWatched(key);
     const { versions } = this;
     const copiesPrevious = prevKv || (isWatched && this.eventsWithPrevious);
-    const isCached = versions.find(key) && !copiesPrevious && !this.quotas.active;
-    const old = isCached ? undefined : this.engine.latest(key);
+    const needsValue = copiesPrevious || this.quotas.active;
+    const isCached = versions.find(key) && !needsValue;
+    const old = isCached ? undefined : this.readPrevious(key, needsValue);
     let createRevision = isCached ? versions.createRevision : revision;
     let version = isCached ? versions.version + 1 : 1;
     let oldExpiresAtMs = 0;
@@ -176,6 +183,15 @@ export class KeyWriter {
   /** Returns a live record's lease ID, or 0n. Stores that predate leases may hold IDs that match no lease. */
   leaseOf(record: StoredRecord): bigint {
     return record.lease !== 0n && this.leases.get(record.lease) === undefined ? 0n : record.lease;
+  }
+
+  private readPrevious(key: Uint8Array, needsValue: boolean): StoredRecord | undefined {
+    try {
+      return this.engine.latest(key);
+    } catch (error) {
+      if (needsValue || !isCorruptionError(error) || this.mayRestartKey?.(key) !== true) throw error;
+      return undefined;
+    }
   }
 
   private moveLeaseRow(key: Uint8Array, fromId: bigint, toId: bigint, sub: number): void {

@@ -1,10 +1,11 @@
 /**
  * `kvorum check`: verifies an offline data directory without modifying it. With `--salvage`, it first
- * replaces a damaged log with its readable part.
+ * replaces a damaged log with its readable part, and applies the puts that a damaged table block holds up.
  *
  * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */
 import type { Command } from 'commander';
+import { isCorruptionError, KvError, messageOf } from '../../errors.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { EXIT_FAILED, print, printJson } from '../terminal/output.ts';
@@ -16,7 +17,10 @@ export function addCheck(program: Command): void {
     .command('check')
     .description('verify a data directory offline: every checksum of the log, the tree and the snapshots')
     .argument('<directory>', "a node's data directory, e.g. ./data/node-1")
-    .option('--salvage', 'for a store of one node: set a damaged log aside, and keep what can still be read')
+    .option(
+      '--salvage',
+      'for a store of one node: keep what can be read of a damaged log, and replay past a damaged block',
+    )
     .addHelpText('after', '\nExample:\n  kvorum check ./data/node-1')
     .action(async (directory: string, { salvage }: { salvage?: boolean }) => {
       if (salvage === true) await salvageDirectory(directory);
@@ -47,20 +51,40 @@ export function addCheck(program: Command): void {
 }
 
 async function salvageDirectory(path: string): Promise<void> {
-  const [{ salvageLog }, { NodeDisk }, { parseConfig }, { realPorts }] = await Promise.all([
-    import('../../node/offline/salvage_log.ts'),
-    import('../../storage/disk/node_disk.ts'),
-    import('../../config.ts'),
-    import('../../real_ports.ts'),
-  ]);
-  const { storage: config } = parseConfig({});
-  const { lastIndex, setAside } = await salvageLog({
-    disk: new NodeDisk(),
-    path,
-    ports: realPorts(),
-    config,
-  });
-  process.stderr.write(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}\n`);
+  const [{ salvageLog }, { salvageWrites }, { NodeDisk }, { parseConfig }, { realPorts }] = await Promise.all(
+    [
+      import('../../node/offline/salvage_log.ts'),
+      import('../../node/offline/salvage_writes.ts'),
+      import('../../storage/disk/node_disk.ts'),
+      import('../../config.ts'),
+      import('../../real_ports.ts'),
+    ],
+  );
+  const options = { disk: new NodeDisk(), path, ports: realPorts(), config: parseConfig({}) };
+  let soundLog: KvError | undefined;
+  try {
+    const { lastIndex, setAside } = await salvageLog({ ...options, config: options.config.storage });
+    report(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`);
+  } catch (error) {
+    if (!(error instanceof KvError) || error.details['isLogSound'] !== true) throw error;
+    soundLog = error;
+  }
+  try {
+    const restarted = await salvageWrites(options);
+    if (restarted === undefined) {
+      if (soundLog !== undefined) throw soundLog;
+      return;
+    }
+    for (const key of restarted) report(`key ${keyText(key)} has its newest value, and counts versions anew`);
+    report('the store can start; reads of the damaged blocks will fail');
+  } catch (error) {
+    if (!isCorruptionError(error)) throw error;
+    report(`the store cannot start, restore it from a backup: ${messageOf(error)}`);
+  }
+}
+
+function report(line: string): void {
+  process.stderr.write(`${line}\n`);
 }
 
 function damageLine({ file, offset, problem, keyRange }: Damage): string {

@@ -36,6 +36,8 @@ export interface OfflineStoreOptions {
   readonly config: Config;
   /** The initial membership. A configuration stored in the tree overrides it. */
   readonly configuration: Configuration;
+  /** As in `KeyWriter`. With it, only damage that a command cannot get past fails the store. */
+  readonly mayRestartKey?: (key: Uint8Array) => boolean;
 }
 
 /** The start position of the new cluster's log. */
@@ -62,7 +64,8 @@ export class OfflineStore {
     engine.onFailure = (error) => {
       this.#failure ??= error;
     };
-    engine.onDamage = engine.onFailure;
+    this.#stateMachine.writer.mayRestartKey = options.mayRestartKey;
+    if (options.mayRestartKey === undefined) engine.onDamage = engine.onFailure;
     if (engine.durable !== undefined) this.#restoreState(engine.durable);
   }
 
@@ -113,7 +116,7 @@ export class OfflineStore {
       throw new KvError('CORRUPT', `entry ${index} follows entry ${this.#index}: those between are missing`);
     if (this.#engine.behind) await this.#failIfDiskFull(this.#caughtUp());
     if (kind === ENTRY_COMMAND) {
-      const loading: MaybePromise<void> = this.#engine.load(readsOf(entry, this.#stateMachine));
+      const loading = this.#load(entry);
       if (loading !== undefined) await loading;
       this.#applyCommands(entry, lastRevision);
     } else if (kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(data);
@@ -142,6 +145,15 @@ export class OfflineStore {
     return { index, term, revision: state.revision };
   }
 
+  /**
+   * Flushes all applied entries.
+   * @throws KvError NO_SPACE, STORAGE_FAILED
+   */
+  checkpoint(): Promise<void> {
+    const capture = (): Uint8Array => this.#capture(this.#stateMachine.captureState());
+    return this.#failIfDiskFull(this.#engine.checkpoint(this.#index, this.#term, capture));
+  }
+
   close(): Promise<void> {
     return this.#engine.close();
   }
@@ -156,6 +168,12 @@ export class OfflineStore {
 
   #capture(kv: KvState): Uint8Array {
     return encodeNodeState({ configuration: this.#configuration, kv });
+  }
+
+  /** A salvage reads on demand, because a preload would fail on the damage. */
+  #load(entry: Entry): MaybePromise<void> {
+    if (this.#options.mayRestartKey !== undefined) return undefined;
+    return this.#engine.load(readsOf(entry, this.#stateMachine));
   }
 
   #applyCommands({ index, term, data }: Entry, lastRevision: number): void {

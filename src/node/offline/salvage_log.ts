@@ -79,7 +79,9 @@ async function checkSalvageable({ disk, path }: SalvageOptions): Promise<void> {
     throw new KvError('UNSUPPORTED', `a log beside a tree of the kind "${identity.tree}" cannot be salvaged`);
   const damages = (await verifyLog(disk, `${path}/log`)).filter(({ severity }) => severity === 'damage');
   if (damages.length === 0 && (await detectMissingLog(disk, path)) === undefined)
-    throw new KvError('INVALID_ARGUMENT', `the log of ${path} is sound: there is nothing to salvage`);
+    throw new KvError('INVALID_ARGUMENT', `the log of ${path} is sound: there is nothing to salvage`, {
+      details: { isLogSound: true },
+    });
 }
 
 function openLog({ disk, ports, config }: SalvageOptions, path: string): Promise<SegmentedLog> {

@@ -1,0 +1,95 @@
+/**
+ * Recovers a single-node store whose log holds a put over a record in a damaged table block. A start cannot
+ * replay that put, because it needs the record's version number. This replay restarts such a key at version
+ * 1, with the put's value, and flushes the result.
+ *
+ * Invariants:
+ * - It runs only on explicit request, because the key's version number and create revision change.
+ * - Nothing else is guessed: any other read of a damaged block ends the salvage.
+ * - The log is only read, and flushes are atomic, so the call can be repeated after a crash.
+ */
+import type { Config } from '../../config.ts';
+import { parseExpiryRow } from '../../kv/expiry.ts';
+import { SPACE_SYSTEM, SPACE_USER } from '../../kv/model/keyspace.ts';
+import { keyOfLeaseRow } from '../../kv/model/lease_rows.ts';
+import { walkRange } from '../../kv/ranges/walk.ts';
+import type { Ports } from '../../ports.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { NEWEST } from '../../storage/engine/engine_load.ts';
+import type { KvEngine } from '../../storage/engine/engine_port.ts';
+import { salvageEntries } from '../../storage/log/salvage.ts';
+import { verifyTree } from '../../storage/tables/verify_tree.ts';
+import { hasPeers } from '../directory/damaged_log.ts';
+import { readIdentity } from '../directory/identity.ts';
+import { asStorageError } from '../directory/storage_error.ts';
+import { lockDirectory } from './check_directory.ts';
+import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
+
+export interface SalvageWritesOptions {
+  readonly disk: Disk;
+  /** The data directory. */
+  readonly path: string;
+  readonly ports: Ports;
+  readonly config: Config;
+}
+
+/**
+ * Returns the stored keys that were restarted. Returns undefined, and changes nothing, unless the directory
+ * is a single node's and has a damaged table.
+ * REQUIRES: the log is sound.
+ * @throws KvError CORRUPT if the tree does not open or another command needs damaged data; LOCKED, NO_SPACE,
+ * STORAGE_FAILED
+ */
+export async function salvageWrites(options: SalvageWritesOptions): Promise<Uint8Array[] | undefined> {
+  const { disk, path } = options;
+  const lock = await lockDirectory(disk, path);
+  try {
+    const identity = await readIdentity(disk, path);
+    if (identity?.tree !== 'tables' || (await hasPeers(disk, path, identity))) return undefined;
+    if ((await verifyTree(disk, `${path}/tree`)).damages.length === 0) return undefined;
+    return await replay({ ...options, path: `${path}/tree`, configuration: identity.configuration }, path);
+  } catch (error) {
+    throw asStorageError(error);
+  } finally {
+    await lock.release();
+  }
+}
+
+async function replay(options: OfflineStoreOptions, directory: string): Promise<Uint8Array[]> {
+  const restarted: Uint8Array[] = [];
+  let indexed: Set<string> | undefined;
+  const mayRestartKey = (key: Uint8Array): boolean => {
+    indexed ??= indexedKeys(store.engine);
+    // The lost record's index row would stay behind.
+    if (indexed.has(textOf(key))) return false;
+    restarted.push(new Uint8Array(key));
+    return true;
+  };
+  const store = await OfflineStore.open({ ...options, mayRestartKey });
+  try {
+    await salvageEntries(options.disk, `${directory}/log`, store.index, async (entries) => {
+      for (const entry of entries) await store.apply(entry);
+    });
+    await store.checkpoint();
+    return restarted;
+  } finally {
+    await store.close();
+  }
+}
+
+/** Returns the keys that have a lease or an expiry time. */
+function indexedKeys(engine: KvEngine): Set<string> {
+  const keys = new Set<string>();
+  const rows = { start: Uint8Array.of(SPACE_SYSTEM), end: Uint8Array.of(SPACE_USER), revision: NEWEST };
+  const walk = { ...rows, reverse: false, maxKeys: Number.POSITIVE_INFINITY, withValues: () => false };
+  walkRange(engine, walk, ({ key: row }) => {
+    const key = keyOfLeaseRow(row) ?? parseExpiryRow(row)?.key;
+    if (key !== undefined) keys.add(textOf(key));
+    return true;
+  });
+  return keys;
+}
+
+function textOf(key: Uint8Array): string {
+  return Buffer.from(key).toString('latin1');
+}

@@ -1,0 +1,66 @@
+/** Tests `kvorum check --salvage` as a process, on real files. */
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { open } from '../../src/embedded.ts';
+import { silentLogger } from '../../src/observability/logger.ts';
+import { text } from '../bytes.ts';
+import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { test } from '../suite.ts';
+
+/** Returns a copy of a running store. Its key `k` is in a table, and its last write only in the log. */
+async function crashedAfter(last: 'put' | 'delete'): Promise<string> {
+  const [path, copy] = [temporaryDirectory(), temporaryDirectory()];
+  const store = await open({ path });
+  try {
+    const { revision } = await store.put('k', '<old>');
+    await store.maintenance.compact(revision, { physical: true });
+    await (last === 'put' ? store.put('k', 'new') : store.delete('k'));
+    cpSync(path, copy, { recursive: true, filter: (file) => !file.endsWith('LOCK') });
+  } finally {
+    await store.close();
+  }
+  return copy;
+}
+
+function damageTable(path: string): void {
+  const tables = join(path, 'tree/tables');
+  const file = join(tables, readdirSync(tables)[0]!);
+  const bytes = readFileSync(file);
+  bytes.write('!', bytes.indexOf('<old>'));
+  writeFileSync(file, bytes);
+}
+
+test('it applies a put over a damaged block, and names the key', async () => {
+  const path = await crashedAfter('put');
+  assert.match((await kvorum(['check', '--salvage', path])).stderr, 'nothing to salvage');
+  damageTable(path);
+  const { status, stdout, stderr } = await kvorum(['check', '--salvage', path]);
+  assert.match(stderr, 'key "k" has its newest value');
+  assert.match(stdout, '1 damages');
+  assert.is(status, 1);
+  const store = await open({ path, logger: silentLogger });
+  try {
+    assert.is(text(await store.get('k')), 'new');
+  } finally {
+    await store.close();
+  }
+});
+
+test('it says when only a backup helps, and still lists the damage', async () => {
+  const path = await crashedAfter('delete');
+  damageTable(path);
+  const { stdout, stderr } = await kvorum(['check', '--salvage', path]);
+  assert.match(stderr, 'restore it from a backup');
+  assert.match(stdout, '1 damages');
+});
+
+test('it sets a lost log aside', async () => {
+  const path = await crashedAfter('put');
+  rmSync(join(path, 'log'), { recursive: true });
+  const { status, stderr } = await kvorum(['check', '--salvage', path]);
+  assert.match(stderr, 'the store goes on after entry');
+  assert.is(status, 0);
+});
+
+test.run();

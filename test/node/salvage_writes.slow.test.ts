@@ -1,0 +1,123 @@
+/** Tests salvaging a single node whose log holds a write over a record in a damaged table block. */
+
+import * as assert from 'uvu/assert';
+import type { Store } from '../../src/client/types/store_types.ts';
+import { parseConfig } from '../../src/config.ts';
+import { salvageWrites } from '../../src/node/offline/salvage_writes.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { text } from '../bytes.ts';
+import { keyName } from '../kv/commands.ts';
+import { failureIfAny, failureOf } from '../outcomes.ts';
+import { seeded } from '../seeded.ts';
+import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
+
+const TABLES = 'node-1/tree/tables';
+const NAMES = ['a', 'b', 'leased', 'timed', 'victim', 'z'];
+
+/** Returns the disk after a crash. The keys are in a table, a block each, and `write` is only in the log. */
+async function crashedAfter(write: (store: Store) => Promise<unknown>): Promise<MemoryDisk> {
+  const lab = await ClusterLab.start(1);
+  const { store } = await lab.leader();
+  const lease = await store.leases.grant({ ttlMs: 3_600_000 });
+  let revision = 0;
+  for (const name of [...NAMES, ...NAMES]) {
+    const options = name === 'leased' ? { lease: lease.id } : name === 'timed' ? { ttlMs: 3_600_000 } : {};
+    ({ revision } = await store.put(name, `<${name}>`.padEnd(5_000), options));
+  }
+  await store.maintenance.compact(revision, { physical: true });
+  await write(store);
+  await store.put('b', 'after');
+  const disk = lab.disks.get(1)!.fork();
+  await lab.stop();
+  return disk;
+}
+
+async function damage(disk: MemoryDisk, name: string): Promise<void> {
+  for (const file of await disk.list(TABLES)) {
+    const at = Buffer.from(await disk.readFile(`${TABLES}/${file}`)).indexOf(`<${name}>`);
+    if (at >= 0) return disk.damage(`${TABLES}/${file}`, at + 100, 1);
+  }
+  assert.unreachable(`no table holds ${name}`);
+}
+
+async function salvage(disk: MemoryDisk): Promise<string[] | undefined> {
+  const options = { disk, path: 'node-1', ports: testPorts, config: parseConfig({}) };
+  return (await salvageWrites(options))?.map(keyName);
+}
+
+/** Starts the node and returns the value and version of three keys. */
+async function startAndRead(disk: MemoryDisk): Promise<string[]> {
+  const lab = ClusterLab.create(1, {}, 1);
+  lab.disks.set(1, disk);
+  try {
+    const { store } = await lab.startNode(1);
+    const entries = await Promise.all(['b', 'victim', 'z'].map((name) => store.getEntry(name)));
+    return entries.map((entry) => `${text(entry?.value)?.trimEnd()} ${entry?.version}`);
+  } finally {
+    await lab.stop();
+  }
+}
+
+const SALVAGED = ['after 3', 'newest 2', '<z> 2'];
+
+async function putTwice(store: Store): Promise<void> {
+  await store.batch([{ type: 'put', key: 'victim', value: 'new' }]);
+  await store.put('victim', 'newest');
+}
+
+test('puts over a damaged record keep their values, and the key counts versions anew', async () => {
+  const disk = await crashedAfter(putTwice);
+  await damage(disk, 'victim');
+  assert.match((await failureOf(startAndRead(disk.fork()))).message, 'damaged');
+  assert.equal(await salvage(disk), ['victim']);
+  assert.equal(await startAndRead(disk), SALVAGED);
+});
+
+test('a crash at any operation of the salvage is made good by asking again', async () => {
+  const whole = await crashedAfter(putTwice);
+  await damage(whole, 'victim');
+  const counted = whole.fork();
+  const before = counted.operations;
+  await salvage(counted);
+  assert.ok(counted.operations - before > 5);
+  for (let at = 1; at <= counted.operations - before; at++) {
+    const disk = whole.fork();
+    disk.crashAt(at);
+    await failureIfAny(salvage(disk));
+    disk.crash(LOSS_RULES[at % LOSS_RULES.length]!, seeded(at));
+    await salvage(disk);
+    assert.equal(await startAndRead(disk), SALVAGED, `operation ${at}`);
+  }
+});
+
+test('it guesses nothing else: a compare, a delete, a lease or an expiry ends it', async () => {
+  const then = [{ type: 'put', key: 'victim', value: 'new' }] as const;
+  const cases: [string, (store: Store) => Promise<unknown>][] = [
+    ['victim', (store) => store.txn({ compare: [{ key: 'victim', version: 2 }], then })],
+    ['victim', (store) => store.delete('victim')],
+    ['leased', (store) => store.put('leased', 'new')],
+    ['timed', (store) => store.put('timed', 'new')],
+  ];
+  for (const [name, write] of cases) {
+    const disk = await crashedAfter(write);
+    await damage(disk, name);
+    assert.is((await failureOf(salvage(disk))).code, 'CORRUPT', String(write));
+  }
+});
+
+test('sound tables are left alone, and damage that no write needs restarts no key', async () => {
+  const disk = await crashedAfter(putTwice);
+  const files = await disk.list(TABLES);
+  assert.is(await salvage(disk), undefined);
+  assert.equal(await disk.list(TABLES), files);
+  await damage(disk, 'a');
+  assert.equal(await salvage(disk), []);
+  assert.equal(await startAndRead(disk), ['after 3', 'newest 4', '<z> 2']);
+});
+
+test.run();
