@@ -67,7 +67,13 @@ const SALVAGED = ['after 3', 'newest 2', '<z> 2'];
 
 async function putTwice(store: Store): Promise<void> {
   await store.batch([{ type: 'put', key: 'victim', value: 'new' }]);
-  await store.put('victim', 'newest');
+  await store.txn({
+    compare: [
+      { key: 'victim', exists: true },
+      { key: 'z', version: 2 },
+    ],
+    then: [{ type: 'put', key: 'victim', value: 'newest' }],
+  });
 }
 
 test('puts over a damaged record keep their values, and the key counts versions anew', async () => {
@@ -99,6 +105,10 @@ test('it guesses nothing else: a compare, a delete, a lease or an expiry ends it
   const then = [{ type: 'put', key: 'victim', value: 'new' }] as const;
   const cases: [string, (store: Store) => Promise<unknown>][] = [
     ['victim', (store) => store.txn({ compare: [{ key: 'victim', version: 2 }], then })],
+    [
+      'victim',
+      (store) => store.batch(then).then(() => store.txn({ compare: [{ prefix: 'v', version: 3 }], then })),
+    ],
     ['victim', (store) => store.delete('victim')],
     ['leased', (store) => store.put('leased', 'new')],
     ['timed', (store) => store.put('timed', 'new')],

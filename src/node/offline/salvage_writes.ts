@@ -5,20 +5,27 @@
  *
  * Invariants:
  * - It runs only on explicit request, because the key's version number and create revision change.
- * - Nothing else is guessed: any other read of a damaged block ends the salvage.
+ * - Nothing else is guessed: any other read of a damaged block ends the salvage, and so does a logged
+ *   compare that the restart of a key could decide differently.
  * - The log is only read, and flushes are atomic, so the call can be repeated after a crash.
  */
 import type { Config } from '../../config.ts';
 import { parseExpiryRow } from '../../kv/expiry.ts';
+import type { Command, Operation } from '../../kv/model/command.ts';
+import { rangeContains } from '../../kv/model/key_order.ts';
 import { SPACE_SYSTEM, SPACE_USER } from '../../kv/model/keyspace.ts';
 import { keyOfLeaseRow } from '../../kv/model/lease_rows.ts';
 import { walkRange } from '../../kv/ranges/walk.ts';
 import type { Ports } from '../../ports.ts';
+import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
+import type { MaybePromise } from '../../record.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { NEWEST } from '../../storage/engine/engine_load.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
 import { verifyTree } from '../../storage/tables/verify_tree.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
+import { decodeEntry } from '../../wire/commands/entry_codec.ts';
 import { hasPeers } from '../directory/damaged_log.ts';
 import { readIdentity } from '../directory/identity.ts';
 import { asStorageError } from '../directory/storage_error.ts';
@@ -57,24 +64,49 @@ export async function salvageWrites(options: SalvageWritesOptions): Promise<Uint
 
 async function replay(options: OfflineStoreOptions, directory: string): Promise<Uint8Array[]> {
   const restarted: Uint8Array[] = [];
+  const compared: ComparedKeys[] = [];
   let indexed: Set<string> | undefined;
   const mayRestartKey = (key: Uint8Array): boolean => {
     indexed ??= indexedKeys(store.engine);
     // The lost record's index row would stay behind.
     if (indexed.has(textOf(key))) return false;
+    if (compared.some(({ start, end }) => rangeContains(start, end, key))) return false;
     restarted.push(new Uint8Array(key));
     return true;
   };
   const store = await OfflineStore.open({ ...options, mayRestartKey });
-  try {
-    await salvageEntries(options.disk, `${directory}/log`, store.index, async (entries) => {
-      for (const entry of entries) await store.apply(entry);
+  const visitLog = (visit: (entry: Entry) => MaybePromise<void>): Promise<unknown> =>
+    salvageEntries(options.disk, `${directory}/log`, store.index, async (entries) => {
+      for (const entry of entries) await visit(entry);
     });
+  try {
+    await visitLog(({ kind, data }) => {
+      if (kind === ENTRY_COMMAND)
+        decodeEntry(data, (command) => addCompared(decodeCommand(command), compared));
+    });
+    await visitLog((entry) => store.apply(entry));
     await store.checkpoint();
     return restarted;
   } finally {
     await store.close();
   }
+}
+
+/** Without `end`, the single key `start`. */
+interface ComparedKeys {
+  readonly start: Uint8Array;
+  readonly end: Uint8Array | undefined;
+}
+
+/** Adds the keys whose version or create revision is compared. A compare with 0 only tests for existence. */
+function addCompared(command: Command | Operation, compared: ComparedKeys[]): void {
+  if (command.type === 'asUser') addCompared(command.command, compared);
+  if (command.type !== 'txn') return;
+  for (const { target, number, key, end } of command.compares) {
+    if ((target === 'version' || target === 'createRevision') && number !== 0)
+      compared.push({ start: new Uint8Array(key), end: end && new Uint8Array(end) });
+  }
+  for (const operation of [...command.success, ...command.failure]) addCompared(operation, compared);
 }
 
 /** Returns the keys that have a lease or an expiry time. */
