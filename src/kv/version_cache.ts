@@ -46,7 +46,7 @@ export class VersionCache {
     return this.#shards.reduce((sum, shard) => sum + shard.sizeBytes, 0);
   }
 
-  /** Returns true and sets `createRevision` and `version` if the key is cached. */
+  /** Returns whether the key is cached. A hit sets `createRevision` and `version`. */
   find(key: Uint8Array): boolean {
     this.#record = 0;
     if (this.#shards.length === 0 || key.length > MAX_KEY_BYTES) return false;
@@ -183,7 +183,7 @@ class Shard {
   }
 }
 
-/** Enters a record in the first free slot for its hash. Returns false if there is none. */
+/** Inserts a record into the first free slot for its hash. Returns false if there is none. */
 function link(slots: Int32Array, hash: number, record: number): boolean {
   const mask = slots.length - 1;
   for (let probe = 0; probe < MAX_PROBES; probe++) {

@@ -8,7 +8,7 @@ import type { Command } from 'commander';
 import { isCorruptionError, KvError, messageOf } from '../../errors.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import type { GlobalOptions } from '../endpoints.ts';
-import { EXIT_FAILED, print, printJson } from '../terminal/output.ts';
+import { EXIT_FAILED, note, print, printJson } from '../terminal/output.ts';
 
 const MAX_DISPLAY_KEY_BYTES = 60;
 
@@ -64,7 +64,7 @@ async function salvageDirectory(path: string): Promise<void> {
   let soundLog: KvError | undefined;
   try {
     const { lastIndex, setAside } = await salvageLog({ ...options, config: options.config.storage });
-    report(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`);
+    note(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`);
   } catch (error) {
     if (!(error instanceof KvError) || error.details['isLogSound'] !== true) throw error;
     soundLog = error;
@@ -75,16 +75,12 @@ async function salvageDirectory(path: string): Promise<void> {
       if (soundLog !== undefined) throw soundLog;
       return;
     }
-    for (const key of restarted) report(`key ${keyText(key)} has its newest value, and counts versions anew`);
-    report('the store can start; reads of the damaged blocks will fail');
+    for (const key of restarted) note(`key ${keyText(key)} has its newest value, and counts versions anew`);
+    note('the store can start; reads of the damaged blocks will fail');
   } catch (error) {
     if (!isCorruptionError(error)) throw error;
-    report(`the store cannot start, restore it from a backup: ${messageOf(error)}`);
+    note(`the store cannot start, restore it from a backup: ${messageOf(error)}`);
   }
-}
-
-function report(line: string): void {
-  process.stderr.write(`${line}\n`);
 }
 
 function damageLine({ file, offset, problem, keyRange }: Damage): string {

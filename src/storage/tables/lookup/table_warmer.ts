@@ -52,7 +52,7 @@ export class TableWarmer {
     if (this.#running === undefined) this.#warmNext(Buffer.allocUnsafeSlow(CHUNK_BYTES));
   }
 
-  /** Cancels a table's warming. If a read is in flight, close the file only after the returned promise. */
+  /** Cancels a table's warming. Returns the read in flight, which the caller awaits to close the file. */
   forget(table: OpenTable): Promise<void> | undefined {
     this.#slowReads.delete(table);
     this.#queue.delete(table);
