@@ -2,71 +2,39 @@
 // embed_threads.js.
 //
 // Each entry point is bundled, because Node takes longer to resolve hundreds of modules than to run them. The
-// bundles include zod, which has eighty files. The `kvorum` command is bundled into build/esm/cli/, which
-// halves a node's startup work.
-import { chmodSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+// bundles include zod, which has eighty files.
+//
+// pino is required on first use. Only CommonJS can do that in a way that bundlers follow. A bundle that is an ES
+// module cannot require an external pino, so `imports` in package.json gives bundlers the static import.
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { build } from 'esbuild';
+import { bundleOptions, commonJsOptions, replaceModule, root } from './bundling.js';
 
-const root = join(dirname(fileURLToPath(import.meta.url)), '..');
 const ENTRIES = ['index', 'client', 'otel', 'readers'];
-
-const common = {
-  absWorkingDir: root,
-  entryPoints: ENTRIES.map((entry) => ({ in: `build/src/${entry}.js`, out: entry })),
-  bundle: true,
-  platform: 'node',
-  target: 'node20',
-  external: ['pino', '@assemblyscript/loader', '@nats-io/transport-node', '@opentelemetry/api'],
-  legalComments: 'inline',
-  logLevel: 'warning',
-};
+const entryPoints = ENTRIES.map((entry) => ({ in: `build/src/${entry}.js`, out: entry }));
 
 // Remove stale chunks, whose names differ between builds.
 rmSync(join(root, 'build/esm'), { recursive: true, force: true });
 await build({
-  ...common,
+  ...bundleOptions,
   // The pino logger is a separate module, so bundlers can drop it and pino when unused. Neither pino nor the
   // NATS library can be bundled into an ES module.
-  entryPoints: [...common.entryPoints, { in: 'build/src/observability/pino_logger.js', out: 'pino_logger' }],
+  entryPoints: [...entryPoints, { in: 'build/src/observability/pino_logger.js', out: 'pino_logger' }],
+  external: [...bundleOptions.external, '#load_pino'],
+  plugins: [replaceModule('load_pino.js', "export { loadPino } from '#load_pino';")],
   outdir: 'build/esm',
   format: 'esm',
   splitting: true,
 });
-// Separate builds: sharing code with the full program would split the small one into thirty files.
-for (const entry of ['main', 'data_program', 'full_program'])
-  await build({
-    ...common,
-    entryPoints: [`build/src/cli/${entry}.js`],
-    external: [
-      ...common.external,
-      'cli-progress',
-      'jsonc-parser',
-      'yaml',
-      './data_program.js',
-      './full_program.js',
-    ],
-    // commander is CommonJS and requires Node's modules.
-    banner: { js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);" },
-    minifyWhitespace: true,
-    minifySyntax: true,
-    outdir: 'build/esm/cli',
-    format: 'esm',
-    splitting: true,
-  });
-for (const command of ['build/src/cli/main.js', 'build/esm/cli/main.js'])
-  chmodSync(join(root, command), 0o755);
+writeFileSync(join(root, 'build/esm/load_pino.cjs'), "exports.loadPino = () => require('pino');\n");
 await build({
-  ...common,
+  ...bundleOptions,
+  ...commonJsOptions,
+  entryPoints,
+  plugins: [replaceModule('load_pino.js', "export const loadPino = () => require('pino');")],
   outdir: 'build/commonjs',
   outExtension: { '.js': '.cjs' },
-  // Node compiles the whole file at once, and minifying halves the time that takes.
-  minifyWhitespace: true,
-  minifySyntax: true,
-  format: 'cjs',
-  banner: { js: "const moduleUrl = require('node:url').pathToFileURL(__filename).href;" },
-  define: { 'import.meta.url': 'moduleUrl' },
 });
 
 for (const entry of ENTRIES) {

@@ -15,14 +15,17 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const node = await startKvorum(options, { count: 1 });
   const program = (code: string): string[] => ['--input-type=module', '--eval', code];
   const openScript = `const { open } = await import('${PACKAGE}'); await (await open({ memory: true })).close();`;
+  const { endpoints } = node.options;
+  const connectScript = `const { connect } = await import('${PACKAGE}'); await (await connect(${JSON.stringify({ endpoints })})).close();`;
   const cases = [
     { peer: 'floor', name: 'start import', args: program('0') },
     { peer: 'kvorum', name: 'start import', args: program(`import '${PACKAGE}';`) },
+    { peer: 'kvorum', name: 'start import and connect', args: program(connectScript) },
     { peer: 'kvorum', name: 'start import and open', args: program(openScript) },
     {
       peer: 'kvorum',
       name: 'start command',
-      args: [COMMAND, '--endpoints', node.options.endpoints.join(), 'get', 'ready'],
+      args: [COMMAND, '--endpoints', endpoints.join(), 'get', 'ready'],
     },
   ];
   try {

@@ -1,9 +1,14 @@
 /**
- * Lazy wrappers for `open` and `startServer`. Each imports its implementation on first use, so client-only
- * programs load neither.
+ * Lazy wrappers for `connect`, `open` and `startServer`. Each imports its implementation on first use, so a
+ * program loads only those that it calls.
  */
+import type { connect as connectToCluster } from './connect.ts';
 import type { EmbeddedStore, OpenOptions } from './embedded.ts';
 import type { Server, ServerOptions } from './server.ts';
+
+/** Connects to a cluster. The same as `connect` of `kvorum/client`. */
+export const connect = (async (options: Parameters<typeof connectToCluster>[0]) =>
+  (await import('./connect.ts')).connect(options)) as typeof connectToCluster;
 
 /**
  * Opens an embedded store in this process. Writes are fully durable unless `config.storage.durability`

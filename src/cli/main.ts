@@ -15,7 +15,8 @@ hideArguments();
 
 const words = process.argv.slice(2);
 const name = words.find((word, i) => !GLOBAL_OPTION.test(word) && !VALUE_FOLLOWS.test(words[i - 1] ?? ''));
-const { run } = await (DATA_COMMANDS.includes(name ?? '')
+const program = DATA_COMMANDS.includes(name ?? '')
   ? import('./data_program.ts')
-  : import('./full_program.ts'));
-await run();
+  : import('./full_program.ts');
+// No top-level await: this file is bundled as CommonJS.
+void program.then(({ run }) => run());

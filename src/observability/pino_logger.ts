@@ -1,7 +1,8 @@
 /** A pino-based logger that writes JSON or human-readable text to stderr. Both formats redact secrets. */
-import { type DestinationStream, destination, pino } from 'pino';
+import type { DestinationStream } from 'pino';
 import type { Config, NodeConfig } from '../config.ts';
 import { isError, KvError } from '../errors.ts';
+import { loadPino } from './load_pino.ts';
 import type { LogFields, Logger } from './logger.ts';
 import { redactText, redactValue } from './redaction.ts';
 import { formatTextLine } from './text_lines.ts';
@@ -27,6 +28,7 @@ export function pinoLogger(
   const isText = format === 'text' || (format === 'auto' && isTerminal);
   const lines = output ?? stderrOutput();
   const colours = isTerminal && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb';
+  const { pino } = loadPino();
   const logger = pino(
     {
       level,
@@ -57,7 +59,7 @@ export function pinoLogger(
  * node. Lines written during process exit are flushed synchronously.
  */
 function stderrOutput(): LogOutput {
-  const stream = destination(2);
+  const stream = loadPino().destination(2);
   return {
     write(line) {
       stream.write(line);

@@ -4,7 +4,7 @@
  * reads.
  */
 import { execFile } from 'node:child_process';
-import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -147,6 +147,49 @@ test('bundled by esbuild and by webpack, far from node_modules', async () => {
   } finally {
     renameSync(`${installed}-away`, installed);
   }
+});
+
+test('pino is loaded when a logger is made, and bundlers find it', async () => {
+  const isLoaded = `Object.keys(require.cache).some((path) => path.includes('/pino/'))`;
+  const log = `pinoLogger('info', {}, { output: { write: (line) => console.log(JSON.parse(line).msg) } }).info('hi');`;
+  const probe = `console.log(${isLoaded});\n${log}\nconsole.log(${isLoaded});`;
+  const importing = `import { pinoLogger } from 'kvorum';`;
+  const makeRequire = `const require = process.getBuiltinModule('module').createRequire(import.meta.url);`;
+  file('lazy.mjs', `${importing}\n${makeRequire}\n${probe}`);
+  file('lazy.cjs', `const { pinoLogger } = require('kvorum');\n${probe}`);
+  for (const name of ['lazy.mjs', 'lazy.cjs'])
+    assert.is(await run(process.execPath, [name]), 'false\nhi\ntrue\n', name);
+
+  file('logs.mjs', `${importing}\n${log}`);
+  const flags = ['logs.mjs', '--bundle', '--platform=node', '--log-level=error'];
+  const inlined = join(temporaryDirectory(), 'logs.cjs');
+  await tool('esbuild', ...flags, '--format=esm', '--external:pino', '--outfile=logs/external.mjs');
+  await tool('esbuild', ...flags, '--format=cjs', `--outfile=${inlined}`);
+  for (const name of ['logs/external.mjs', inlined])
+    assert.is(await run(process.execPath, [name]), 'hi\n', name);
+});
+
+test("the bundles hold none of zod's translations, which `import { z }` would bring", () => {
+  const build = join(project, 'node_modules', 'kvorum', 'build');
+  const bundles = readdirSync(build, { recursive: true })
+    .map(String)
+    .filter((name) => /^(esm|commonjs)\/.*\.[cm]?js$/.test(name));
+  const holding = (text: string) =>
+    bundles.filter((name) => readFileSync(join(build, name), 'utf8').includes(text));
+  assert.not.equal(holding('Invalid input: expected'), []);
+  assert.equal(holding('Ongeldige invoer'), []);
+});
+
+test('the installed command runs with its code cache, with one that V8 rejects, and without', async () => {
+  const directory = join(project, 'node_modules', 'kvorum', 'build', 'esm', 'cli');
+  const cache = join(directory, readdirSync(directory).find((name) => name.endsWith('.cache'))!);
+  const help = await tool('kvorum', 'get', '--help');
+  assert.match(help, 'Usage: kvorum get');
+  writeFileSync(cache, 'of another V8');
+  assert.is(await tool('kvorum', 'get', '--help'), help);
+  rmSync(cache);
+  assert.is(await tool('kvorum', 'get', '--help'), help);
+  assert.match(await tool('kvorum', '--help'), 'serve');
 });
 
 test('under Jest as it comes', async () => {

@@ -1,11 +1,11 @@
 /** Prompts for a password on the terminal without echoing it. */
-import { createInterface } from 'node:readline/promises';
 import { Writable } from 'node:stream';
 import { signalExitStatus } from './signals.ts';
 
 export const canPrompt = (): boolean => process.stdin.isTTY === true && process.stderr.isTTY === true;
 
 export async function askPassword(question: string): Promise<string> {
+  const { createInterface } = await import('node:readline/promises');
   const nullOutput = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: process.stdin, output: nullOutput, terminal: true, historySize: 0 });
   // readline intercepts Ctrl-C, so exit explicitly.

@@ -1,5 +1,4 @@
 /** Asks for confirmation before an irreversible action. */
-import { createInterface } from 'node:readline/promises';
 import { KvError } from '../../errors.ts';
 import { canPrompt } from './ask_password.ts';
 import { signalExitStatus } from './signals.ts';
@@ -11,6 +10,7 @@ import { signalExitStatus } from './signals.ts';
 export async function isConfirmed(question: string): Promise<boolean> {
   if (!canPrompt())
     throw new KvError('INVALID_ARGUMENT', `${question} Nobody can answer here: say so with --yes`);
+  const { createInterface } = await import('node:readline/promises');
   const lines = createInterface({ input: process.stdin, output: process.stderr });
   // readline intercepts Ctrl-C, so exit explicitly.
   lines.once('SIGINT', () => process.exit(signalExitStatus('SIGINT')));

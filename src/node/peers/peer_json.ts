@@ -1,5 +1,5 @@
 /** Validates the JSON bodies of calls between nodes. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { decodeJson } from '../../wire/peer_codec.ts';
 
