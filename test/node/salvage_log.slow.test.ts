@@ -6,7 +6,8 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
-import { type SalvageResult, salvageLog } from '../../src/node/offline/salvage_log.ts';
+import { salvage as salvageDirectory } from '../../src/node/offline/salvage.ts';
+import type { SalvagedLog } from '../../src/node/offline/salvage_log.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { text } from '../bytes.ts';
@@ -35,8 +36,18 @@ async function stoppedStoreDisk(): Promise<MemoryDisk> {
   return lab.disks.get(1)!;
 }
 
-function salvage(disk: MemoryDisk): Promise<SalvageResult> {
-  return salvageLog({ disk, path: 'node-1', ports: new VirtualPorts(), config: parseConfig(CONFIG).storage });
+async function salvage(disk: MemoryDisk): Promise<SalvagedLog> {
+  const logs: SalvagedLog[] = [];
+  const tree = await salvageDirectory({
+    disk,
+    path: 'node-1',
+    ports: new VirtualPorts(),
+    config: parseConfig(CONFIG),
+    onLogSalvaged: (log) => logs.push(log),
+    onKeyRestarted: () => assert.unreachable('no table is damaged'),
+  });
+  assert.equal([tree.state, logs.length], ['sound', 1]);
+  return logs[0]!;
 }
 
 /**

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { parseConfig } from '../../src/config.ts';
-import { salvageWrites } from '../../src/node/offline/salvage_writes.ts';
+import { salvage as salvageDirectory } from '../../src/node/offline/salvage.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { text } from '../bytes.ts';
@@ -45,9 +45,19 @@ async function damage(disk: MemoryDisk, name: string): Promise<void> {
   assert.unreachable(`no table holds ${name}`);
 }
 
-async function salvage(disk: MemoryDisk): Promise<string[] | undefined> {
-  const options = { disk, path: 'node-1', ports: testPorts, config: parseConfig({}) };
-  return (await salvageWrites(options))?.map(keyName);
+/** Returns the names of the restarted keys. Throws the reason if the store cannot start. */
+async function salvage(disk: MemoryDisk, named: string[] = []): Promise<string[]> {
+  const tree = await salvageDirectory({
+    disk,
+    path: 'node-1',
+    ports: testPorts,
+    config: parseConfig({}),
+    onLogSalvaged: () => assert.unreachable('the log is sound'),
+    onKeyRestarted: (key) => named.push(keyName(key)),
+  });
+  if (tree.state === 'unusable') throw tree.error;
+  assert.is(tree.state, 'damaged');
+  return named;
 }
 
 /** Starts the node and returns the value and version of three keys. */
@@ -94,9 +104,10 @@ test('a crash at any operation of the salvage is made good by asking again', asy
   for (let at = 1; at <= counted.operations - before; at++) {
     const disk = whole.fork();
     disk.crashAt(at);
-    await failureIfAny(salvage(disk));
+    const named: string[] = [];
+    await failureIfAny(salvage(disk, named));
     disk.crash(LOSS_RULES[at % LOSS_RULES.length]!, seeded(at));
-    await salvage(disk);
+    assert.equal([...new Set(await salvage(disk, named))], ['victim'], `operation ${at}`);
     assert.equal(await startAndRead(disk), SALVAGED, `operation ${at}`);
   }
 });
@@ -123,7 +134,7 @@ test('it guesses nothing else: a compare, a delete, a lease or an expiry ends it
 test('sound tables are left alone, and damage that no write needs restarts no key', async () => {
   const disk = await crashedAfter(putTwice);
   const files = await disk.list(TABLES);
-  assert.is(await salvage(disk), undefined);
+  assert.match((await failureOf(salvage(disk))).message, 'nothing to salvage');
   assert.equal(await disk.list(TABLES), files);
   await damage(disk, 'a');
   assert.equal(await salvage(disk), []);

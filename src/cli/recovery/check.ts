@@ -5,7 +5,7 @@
  * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */
 import type { Command } from 'commander';
-import { isCorruptionError, KvError, messageOf } from '../../errors.ts';
+import { messageOf } from '../../errors.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson } from '../terminal/output.ts';
@@ -51,36 +51,24 @@ export function addCheck(program: Command): void {
 }
 
 async function salvageDirectory(path: string): Promise<void> {
-  const [{ salvageLog }, { salvageWrites }, { NodeDisk }, { parseConfig }, { realPorts }] = await Promise.all(
-    [
-      import('../../node/offline/salvage_log.ts'),
-      import('../../node/offline/salvage_writes.ts'),
-      import('../../storage/disk/node_disk.ts'),
-      import('../../config.ts'),
-      import('../../real_ports.ts'),
-    ],
-  );
-  const options = { disk: new NodeDisk(), path, ports: realPorts(), config: parseConfig({}) };
-  let soundLog: KvError | undefined;
-  try {
-    const { lastIndex, setAside } = await salvageLog({ ...options, config: options.config.storage });
-    note(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`);
-  } catch (error) {
-    if (!(error instanceof KvError) || error.details['isLogSound'] !== true) throw error;
-    soundLog = error;
-  }
-  try {
-    const restarted = await salvageWrites(options);
-    if (restarted === undefined) {
-      if (soundLog !== undefined) throw soundLog;
-      return;
-    }
-    for (const key of restarted) note(`key ${keyText(key)} has its newest value, and counts versions anew`);
-    note('the store can start; reads of the damaged blocks will fail');
-  } catch (error) {
-    if (!isCorruptionError(error)) throw error;
-    note(`the store cannot start, restore it from a backup: ${messageOf(error)}`);
-  }
+  const [{ salvage }, { NodeDisk }, { parseConfig }, { realPorts }] = await Promise.all([
+    import('../../node/offline/salvage.ts'),
+    import('../../storage/disk/node_disk.ts'),
+    import('../../config.ts'),
+    import('../../real_ports.ts'),
+  ]);
+  const tree = await salvage({
+    disk: new NodeDisk(),
+    path,
+    ports: realPorts(),
+    config: parseConfig({}),
+    onLogSalvaged: ({ lastIndex, setAside }) =>
+      note(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`),
+    onKeyRestarted: (key) => note(`key ${keyText(key)} has its newest value, and counts versions anew`),
+  });
+  if (tree.state === 'damaged') note('the store can start; reads of the damaged blocks will fail');
+  if (tree.state === 'unusable')
+    note(`the store cannot start, restore it from a backup: ${messageOf(tree.error)}`);
 }
 
 function damageLine({ file, offset, problem, keyRange }: Damage): string {

@@ -6,11 +6,7 @@
  *     log.salvaged/   the complete new log, which replaces `log/`
  *     log.damaged-N/  the unmodified old log; unused and safe to remove
  *
- * Invariants:
- * - Salvage runs only on explicit request, because the missing entries were acknowledged.
- * - It never runs on a member of a multi-node cluster, which would forget its vote.
- * - No part of the old log is deleted.
- * - After a crash at any point, repeating the call completes the salvage.
+ * Invariant: no part of the old log is deleted.
  */
 import type { StorageConfig } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -22,13 +18,10 @@ import { salvageEntries } from '../../storage/log/salvage.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
-import { DAMAGED_LOG_PATTERN, hasPeers, logRecoveryAdvice } from '../directory/damaged_log.ts';
-import { readIdentity } from '../directory/identity.ts';
+import { DAMAGED_LOG_PATTERN } from '../directory/damaged_log.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
-import { asStorageError } from '../directory/storage_error.ts';
-import { lockDirectory } from './check_directory.ts';
 
-export interface SalvageOptions {
+export interface SalvageLogOptions {
   readonly disk: Disk;
   /** The data directory. */
   readonly path: string;
@@ -36,7 +29,7 @@ export interface SalvageOptions {
   readonly config: StorageConfig;
 }
 
-export interface SalvageResult {
+export interface SalvagedLog {
   /** The index of the last log entry after the salvage. */
   readonly lastIndex: number;
   /** The path that the damaged log was moved to. */
@@ -44,47 +37,29 @@ export interface SalvageResult {
 }
 
 /**
- * @throws KvError INVALID_ARGUMENT (the log is intact, or the node has peers), LOCKED, NOT_FOUND, CORRUPT
- * (damage outside the log), NO_SPACE, STORAGE_FAILED
+ * Returns undefined if the log is sound.
+ * REQUIRES: the directory is locked, and is that of a single node with tables.
  */
-export async function salvageLog(options: SalvageOptions): Promise<SalvageResult> {
+export async function salvageLog(options: SalvageLogOptions): Promise<SalvagedLog | undefined> {
   const { disk, path } = options;
-  if (!(await disk.exists(`${path}/node.json`))) throw new KvError('NOT_FOUND', `${path} holds no node`);
-  const lock = await lockDirectory(disk, path);
-  try {
-    const isBuilt = !(await disk.exists(`${path}/log`)) && (await disk.exists(`${path}/log.salvaged`));
-    if (!isBuilt) {
-      await disk.removeTree(`${path}/log.salvaged`);
-      await checkSalvageable(options);
-      await buildSalvagedLog(options);
-    }
-    return { setAside: await swapInSalvagedLog(disk, path), lastIndex: await lastIndexOf(options) };
-  } catch (error) {
-    throw asStorageError(error);
-  } finally {
-    await lock.release();
+  const isBuilt = !(await disk.exists(`${path}/log`)) && (await disk.exists(`${path}/log.salvaged`));
+  if (!isBuilt) {
+    await disk.removeTree(`${path}/log.salvaged`);
+    // Treat a missing log directory as an empty log.
+    if (!(await disk.exists(`${path}/log`))) await disk.makeDirectory(`${path}/log`);
+    if (await isSound(disk, path)) return undefined;
+    await buildSalvagedLog(options);
   }
+  return { setAside: await swapInSalvagedLog(disk, path), lastIndex: await lastIndexOf(options) };
 }
 
-async function checkSalvageable({ disk, path }: SalvageOptions): Promise<void> {
-  // Treat a missing log directory as an empty log.
-  if (!(await disk.exists(`${path}/log`))) await disk.makeDirectory(`${path}/log`);
-  const identity = await readIdentity(disk, path);
-  if (identity === undefined) throw new KvError('NOT_FOUND', `${path} holds no node`);
-  if (await hasPeers(disk, path, identity)) {
-    const advice = await logRecoveryAdvice(disk, path, identity);
-    throw new KvError('INVALID_ARGUMENT', `${path} belongs to a member of a cluster: ${advice}`);
-  }
-  if (identity.tree !== 'tables')
-    throw new KvError('UNSUPPORTED', `a log beside a tree of the kind "${identity.tree}" cannot be salvaged`);
-  const damages = (await verifyLog(disk, `${path}/log`)).filter(({ severity }) => severity === 'damage');
-  if (damages.length === 0 && (await detectMissingLog(disk, path)) === undefined)
-    throw new KvError('INVALID_ARGUMENT', `the log of ${path} is sound: there is nothing to salvage`, {
-      details: { isLogSound: true },
-    });
+async function isSound(disk: Disk, path: string): Promise<boolean> {
+  const findings = await verifyLog(disk, `${path}/log`);
+  if (findings.some(({ severity }) => severity === 'damage')) return false;
+  return (await detectMissingLog(disk, path)) === undefined;
 }
 
-function openLog({ disk, ports, config }: SalvageOptions, path: string): Promise<SegmentedLog> {
+function openLog({ disk, ports, config }: SalvageLogOptions, path: string): Promise<SegmentedLog> {
   const { relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes: cacheBytes } = config;
   const durability = 'fsync';
   return SegmentedLog.open({
@@ -100,7 +75,7 @@ function openLog({ disk, ports, config }: SalvageOptions, path: string): Promise
 }
 
 /** Writes the new log, beside the old one. */
-async function buildSalvagedLog(options: SalvageOptions): Promise<void> {
+async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
   const { disk, path } = options;
   const tempPath = `${path}/log.salvaging`;
   await disk.removeTree(tempPath);
@@ -157,7 +132,7 @@ async function removeMark(disk: Disk, logPath: string): Promise<void> {
   await disk.syncDirectory(logPath.slice(0, logPath.lastIndexOf('/')));
 }
 
-async function lastIndexOf(options: SalvageOptions): Promise<number> {
+async function lastIndexOf(options: SalvageLogOptions): Promise<number> {
   const log = await openLog(options, `${options.path}/log`);
   try {
     return log.lastIndex();

@@ -4,66 +4,34 @@
  * 1, with the put's value, and flushes the result.
  *
  * Invariants:
- * - It runs only on explicit request, because the key's version number and create revision change.
  * - Nothing else is guessed: any other read of a damaged block ends the salvage, and so does a logged
  *   compare that the restart of a key could decide differently.
  * - The log is only read, and flushes are atomic, so the call can be repeated after a crash.
  */
-import type { Config } from '../../config.ts';
 import { parseExpiryRow } from '../../kv/expiry.ts';
 import type { Command, Operation } from '../../kv/model/command.ts';
 import { rangeContains } from '../../kv/model/key_order.ts';
 import { SPACE_SYSTEM, SPACE_USER } from '../../kv/model/keyspace.ts';
 import { keyOfLeaseRow } from '../../kv/model/lease_rows.ts';
 import { walkRange } from '../../kv/ranges/walk.ts';
-import type { Ports } from '../../ports.ts';
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
 import type { MaybePromise } from '../../record.ts';
-import type { Disk } from '../../storage/disk/disk.ts';
 import { NEWEST } from '../../storage/engine/engine_load.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
-import { verifyTree } from '../../storage/tables/verify_tree.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { decodeEntry } from '../../wire/commands/entry_codec.ts';
-import { hasPeers } from '../directory/damaged_log.ts';
-import { readIdentity } from '../directory/identity.ts';
-import { asStorageError } from '../directory/storage_error.ts';
-import { lockDirectory } from './check_directory.ts';
 import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 
-export interface SalvageWritesOptions {
-  readonly disk: Disk;
-  /** The data directory. */
-  readonly path: string;
-  readonly ports: Ports;
-  readonly config: Config;
-}
-
 /**
- * Returns the stored keys that were restarted. Returns undefined, and changes nothing, unless the directory
- * is a single node's and has a damaged table.
- * REQUIRES: the log is sound.
- * @throws KvError CORRUPT if the tree does not open or another command needs damaged data; LOCKED, NO_SPACE,
- * STORAGE_FAILED
+ * REQUIRES: the directory is locked, and its log is sound.
+ * @throws KvError CORRUPT if the tree does not open or another command needs damaged data
  */
-export async function salvageWrites(options: SalvageWritesOptions): Promise<Uint8Array[] | undefined> {
-  const { disk, path } = options;
-  const lock = await lockDirectory(disk, path);
-  try {
-    const identity = await readIdentity(disk, path);
-    if (identity?.tree !== 'tables' || (await hasPeers(disk, path, identity))) return undefined;
-    if ((await verifyTree(disk, `${path}/tree`)).damages.length === 0) return undefined;
-    return await replay({ ...options, path: `${path}/tree`, configuration: identity.configuration }, path);
-  } catch (error) {
-    throw asStorageError(error);
-  } finally {
-    await lock.release();
-  }
-}
-
-async function replay(options: OfflineStoreOptions, directory: string): Promise<Uint8Array[]> {
-  const restarted: Uint8Array[] = [];
+export async function salvageWrites(
+  options: OfflineStoreOptions,
+  logPath: string,
+  onKeyRestarted: (storedKey: Uint8Array) => void,
+): Promise<void> {
   const compared: ComparedKeys[] = [];
   let indexed: Set<string> | undefined;
   const mayRestartKey = (key: Uint8Array): boolean => {
@@ -71,12 +39,12 @@ async function replay(options: OfflineStoreOptions, directory: string): Promise<
     // The lost record's index row would stay behind.
     if (indexed.has(textOf(key))) return false;
     if (compared.some(({ start, end }) => rangeContains(start, end, key))) return false;
-    restarted.push(new Uint8Array(key));
+    onKeyRestarted(new Uint8Array(key));
     return true;
   };
   const store = await OfflineStore.open({ ...options, mayRestartKey });
   const visitLog = (visit: (entry: Entry) => MaybePromise<void>): Promise<unknown> =>
-    salvageEntries(options.disk, `${directory}/log`, store.index, async (entries) => {
+    salvageEntries(options.disk, logPath, store.index, async (entries) => {
       for (const entry of entries) await visit(entry);
     });
   try {
@@ -86,7 +54,6 @@ async function replay(options: OfflineStoreOptions, directory: string): Promise<
     });
     await visitLog((entry) => store.apply(entry));
     await store.checkpoint();
-    return restarted;
   } finally {
     await store.close();
   }
