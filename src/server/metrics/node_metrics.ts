@@ -61,6 +61,11 @@ export function addStateMetrics(metrics: Metrics, { storage, watches, diskReserv
     'Bytes of events that watchers have not taken yet.',
     () => watches.queuedBytes,
   );
+  metrics.gauge(
+    'kvorum_storage_version_cache_bytes',
+    'Memory for the version numbers of overwritten keys.',
+    () => stateMachine.versionCache.sizeBytes,
+  );
   metrics.gauge('kvorum_leases', 'Leases.', () => stateMachine.leases.size);
   metrics.gauge(
     'kvorum_sessions',
