@@ -9,10 +9,10 @@ import {
   Command,
   killAll,
   kvorum,
-  MAIN,
   type ServedNode,
   serve,
   temporaryDirectory,
+  UNMEASURED_MAIN,
 } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
@@ -29,8 +29,8 @@ test.before(async () => {
 
 /** Runs a bash script with `kvorum` defined as a shell function. */
 async function bash(script: string): Promise<{ stdout: string; stderr: string }> {
-  const env = { ...process.env, KVORUM_ENDPOINTS: node.endpoint };
-  const own = `kvorum() { ${process.execPath} ${MAIN} "$@"; }\nset -o pipefail\n`;
+  const env = { ...process.env, KVORUM_ENDPOINTS: node.endpoint, NODE_V8_COVERAGE: undefined };
+  const own = `kvorum() { ${process.execPath} ${UNMEASURED_MAIN} "$@"; }\nset -o pipefail\n`;
   return promisify(execFile)('bash', ['-c', own + script], { cwd: directory, env });
 }
 
