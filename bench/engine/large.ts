@@ -6,8 +6,7 @@
  * - Random gets, gets of absent keys, and full scans.
  * - Kvorum only: read through the bare engine (`BareEngine`).
  * - Overwrite all keys twice in random order. The first pass brings compaction to a steady state and is not
- *   reported. Each pass has a time limit, which is longer for Kvorum so that it writes the whole data set
- *   twice.
+ *   reported. Each pass has a time limit, the same for all peers.
  */
 import { open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -17,13 +16,13 @@ import { Dataset, KEY_BYTES, KeySet } from './data.ts';
 import type { EngineStore, OpenPeer } from './peer.ts';
 import type { Task } from './protocol.ts';
 import { CaseRecorder, repeated, type Section } from './section.ts';
-import { type Operation, timeOperations, toTimedRun } from './timed_run.ts';
+import { type Operation, type RunLimit, timeOperations, toTimedRun } from './timed_run.ts';
 
 const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES;
 /** Maximum number of load rounds. Each rewrites all data and keeps the disk busy afterwards. */
 const MAX_LOADS = 3;
 /** Time limit for each overwrite pass, as a multiple of the round duration. */
-const OVERWRITE_ROUNDS = { kvorum: 10, peer: 6 } as const;
+const OVERWRITE_ROUNDS = { warmUp: 20, counted: 10 } as const;
 /** Time limit for the first read pass, as a multiple of the round duration. */
 const FIRST_PASS_ROUNDS = 4;
 /** A prime stride, so that keys are overwritten in a different order than they were read. */
@@ -196,12 +195,11 @@ export class LargeSection implements Section {
   async #overwrite(): Promise<void> {
     const store = this.#activeStore;
     const { keys, seconds } = this.#task;
-    const rounds = this.#task.peer === 'kvorum' ? OVERWRITE_ROUNDS.kvorum : OVERWRITE_ROUNDS.peer;
-    const limit = { operations: keys, seconds: seconds * rounds };
+    const limit = (rounds: number): RunLimit => ({ operations: keys, seconds: seconds * rounds });
     const { operation, note } = store.puts[0]!;
     const strided = { ...operation, run: (n: number) => operation.run((n * STRIDE) % keys) } as Operation;
-    const warmUp = await timeOperations(operation, 0, limit);
-    const timedRun = await timeOperations(strided, 0, limit);
+    const warmUp = await timeOperations(operation, 0, limit(OVERWRITE_ROUNDS.warmUp));
+    const timedRun = await timeOperations(strided, 0, limit(OVERWRITE_ROUNDS.counted));
     const share = ((warmUp.operations + timedRun.operations) / keys).toFixed(1);
     await this.#cases.add('embedded overwrite', timedRun, `${note}; ${share}x the data written`, ENTRY_BYTES);
     await timeOperations(store.get, 0, { operations: Math.min(SPOT_CHECKS, keys), seconds });
