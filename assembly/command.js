@@ -1,6 +1,6 @@
 // Builds the `kvorum` command into build/esm/cli/. Runs after embed_threads.js.
 //
-// - main.js chooses the program. It is CommonJS, so that a data command need not start Node's ES module loader.
+// - main.js chooses the program. It is CommonJS, which spares a data command Node's ES module loader.
 // - data_program.js has `get`, `put` and `del`, with a V8 code cache beside it (cached_script.cjs).
 // - full_program.mjs has all commands. Bundling halves a node's startup work.
 import { chmodSync, writeFileSync } from 'node:fs';

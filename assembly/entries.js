@@ -4,8 +4,8 @@
 // Each entry point is bundled, because Node takes longer to resolve hundreds of modules than to run them. The
 // bundles include zod, which has eighty files.
 //
-// pino is required on first use. Only CommonJS can do that in a way that bundlers follow. A bundle that is an ES
-// module cannot require an external pino, so `imports` in package.json gives bundlers the static import.
+// pino is required on first use. Only CommonJS can do that in a way that bundlers follow. A bundle that is
+// an ES module cannot require an external pino, so `imports` in package.json gives bundlers a static import.
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { build } from 'esbuild';
