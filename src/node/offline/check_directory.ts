@@ -20,6 +20,7 @@ import { type Identity, readIdentity } from '../directory/identity.ts';
 import { withReleaseHint } from '../directory/last_release.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
+import { lockDirectory, nodeNotFoundError } from './locked_directory.ts';
 
 const DAMAGED_COPY_NOTE = 'it was damaged and set aside: nothing uses it any more';
 
@@ -51,9 +52,7 @@ export async function checkDirectory(
   path: string,
   progress: (done: number, total: number) => void,
 ): Promise<CheckReport> {
-  if (!(await disk.exists(`${path}/node.json`))) {
-    throw new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
-  }
+  if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
   const lock = await lockDirectory(disk, path);
   try {
     const identity = await readIdentity(disk, path);
@@ -184,26 +183,6 @@ async function verifyStateFile(disk: Disk, file: string): Promise<Damage[]> {
     await reader.close();
   }
   return damages;
-}
-
-/** @throws KvError LOCKED, STORAGE_FAILED */
-export async function lockDirectory(disk: Disk, path: string): Promise<{ release(): Promise<void> }> {
-  try {
-    return await disk.lock(path);
-  } catch (error) {
-    if (error instanceof DiskError && error.code === 'LOCKED') {
-      throw new KvError('LOCKED', `${error.message}: stop the node before checking its directory`, {
-        cause: error,
-      });
-    }
-    if (error instanceof DiskError) {
-      throw new KvError('STORAGE_FAILED', `${path} cannot be locked for the check: ${error.message}`, {
-        cause: error,
-        details: { file: error.path },
-      });
-    }
-    throw error;
-  }
 }
 
 async function filesIn(disk: Disk, directory: string): Promise<string[]> {

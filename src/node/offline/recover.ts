@@ -25,13 +25,12 @@ import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { recoveredIdentity } from '../directory/founding.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
 import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';
-import { asStorageError } from '../directory/storage_error.ts';
 import { createLogAt } from './begin_log.ts';
-import { lockDirectory } from './check_directory.ts';
 import { linkTree } from './linked_tree.ts';
+import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
 import { OfflineStore } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
-import { inspectSurvivor, nodeNotFoundError, type Survivor } from './survivor.ts';
+import { inspectSurvivor, type Survivor } from './survivor.ts';
 
 const BACKUP_SUFFIX_PATTERN = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
 /** Placeholders for a node whose addresses are unknown. The node records its real addresses at startup. */
@@ -66,8 +65,7 @@ export async function recoverDirectory(options: RecoverOptions): Promise<Recover
   const { disk, path, confirm } = options;
   const isBuilt = (): Promise<boolean> => disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
   if (!(await disk.exists(`${path}/node.json`)) && !(await isBuilt())) throw nodeNotFoundError(path);
-  const lock = await lockDirectory(disk, path);
-  try {
+  return withLockedDirectory(disk, path, async () => {
     if (!(await isBuilt())) {
       const survivor = await inspectSurvivor(disk, path);
       refuseSingleNode(survivor);
@@ -75,11 +73,7 @@ export async function recoverDirectory(options: RecoverOptions): Promise<Recover
       await buildRecoveredFiles(options, survivor);
     }
     return await swapInRecoveredFiles(disk, path);
-  } catch (error) {
-    throw asStorageError(error);
-  } finally {
-    await lock.release();
-  }
+  });
 }
 
 function refuseSingleNode({ path, identity, configuration }: Survivor): void {

@@ -1,6 +1,6 @@
 /**
- * Salvages a single node's directory under its lock: first a damaged log (salvage_log.ts), then the puts that
- * a damaged table block holds up (salvage_writes.ts).
+ * Salvages a single node's directory under its lock: first a damaged log (salvage_log.ts), then the logged
+ * puts whose previous record is in a damaged block (salvage_writes.ts).
  *
  * Invariants:
  * - It runs only on explicit request, because it gives up acknowledged entries or version numbers.
@@ -14,8 +14,7 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import { verifyTree } from '../../storage/tables/verify_tree.ts';
 import { hasPeers, logRecoveryAdvice } from '../directory/damaged_log.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
-import { asStorageError } from '../directory/storage_error.ts';
-import { lockDirectory } from './check_directory.ts';
+import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
 import { type SalvagedLog, salvageLog } from './salvage_log.ts';
 import { salvageWrites } from './salvage_writes.ts';
 
@@ -42,9 +41,8 @@ export type TreeOutcome =
  */
 export async function salvage(options: SalvageOptions): Promise<TreeOutcome> {
   const { disk, path } = options;
-  if (!(await disk.exists(`${path}/node.json`))) throw noNodeError(path);
-  const lock = await lockDirectory(disk, path);
-  try {
+  if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
+  return withLockedDirectory(disk, path, async () => {
     const identity = await salvageableIdentity(disk, path);
     const log = await salvageLog({ ...options, config: options.config.storage });
     if (log !== undefined) options.onLogSalvaged(log);
@@ -52,18 +50,12 @@ export async function salvage(options: SalvageOptions): Promise<TreeOutcome> {
     if (log === undefined && tree.state === 'sound')
       throw new KvError('INVALID_ARGUMENT', `the log of ${path} is sound: there is nothing to salvage`);
     return tree;
-  } catch (error) {
-    throw asStorageError(error);
-  } finally {
-    await lock.release();
-  }
+  });
 }
-
-const noNodeError = (path: string): KvError => new KvError('NOT_FOUND', `${path} holds no node`);
 
 async function salvageableIdentity(disk: Disk, path: string): Promise<Identity> {
   const identity = await readIdentity(disk, path);
-  if (identity === undefined) throw noNodeError(path);
+  if (identity === undefined) throw nodeNotFoundError(path);
   if (await hasPeers(disk, path, identity)) {
     const advice = await logRecoveryAdvice(disk, path, identity);
     throw new KvError('INVALID_ARGUMENT', `${path} belongs to a member of a cluster: ${advice}`);

@@ -20,9 +20,8 @@ import { readManifest } from '../../storage/tables/format/manifest.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
-import { asStorageError } from '../directory/storage_error.ts';
 import { decodeNodeState } from '../node_state.ts';
-import { lockDirectory } from './check_directory.ts';
+import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
 
 export interface Survivor {
   /** The data directory. */
@@ -52,18 +51,8 @@ export interface Survivor {
  */
 export async function lockAndInspectSurvivor(disk: Disk, path: string): Promise<Survivor> {
   if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
-  const lock = await lockDirectory(disk, path);
-  try {
-    return await inspectSurvivor(disk, path);
-  } catch (error) {
-    throw asStorageError(error);
-  } finally {
-    await lock.release();
-  }
+  return withLockedDirectory(disk, path, () => inspectSurvivor(disk, path));
 }
-
-export const nodeNotFoundError = (path: string): KvError =>
-  new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
 
 /**
  * REQUIRES: the directory is locked.

@@ -1,0 +1,42 @@
+/** Locks a stopped node's data directory for an offline command. */
+import { KvError } from '../../errors.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { asStorageError } from '../directory/storage_error.ts';
+
+export const nodeNotFoundError = (path: string): KvError =>
+  new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
+
+/**
+ * Runs `use` while the directory is locked, and converts its disk errors.
+ * @throws KvError LOCKED, NO_SPACE, STORAGE_FAILED
+ */
+export async function withLockedDirectory<T>(disk: Disk, path: string, use: () => Promise<T>): Promise<T> {
+  const lock = await lockDirectory(disk, path);
+  try {
+    return await use();
+  } catch (error) {
+    throw asStorageError(error);
+  } finally {
+    await lock.release();
+  }
+}
+
+/** @throws KvError LOCKED, STORAGE_FAILED */
+export async function lockDirectory(disk: Disk, path: string): Promise<{ release(): Promise<void> }> {
+  try {
+    return await disk.lock(path);
+  } catch (error) {
+    if (error instanceof DiskError && error.code === 'LOCKED') {
+      throw new KvError('LOCKED', `${error.message}: stop the node before checking its directory`, {
+        cause: error,
+      });
+    }
+    if (error instanceof DiskError) {
+      throw new KvError('STORAGE_FAILED', `${path} cannot be locked for the check: ${error.message}`, {
+        cause: error,
+        details: { file: error.path },
+      });
+    }
+    throw error;
+  }
+}
