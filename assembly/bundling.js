@@ -1,4 +1,4 @@
-// The esbuild options that the package's entry points (entries.js) and the command (command.js) share.
+// The esbuild options that entries.js, command.js and embed_threads.js share.
 import { basename, dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -19,7 +19,8 @@ export const commonJsOptions = {
   // Node compiles the whole file at once, and minifying halves the time that takes.
   minifyWhitespace: true,
   minifySyntax: true,
-  banner: { js: "const moduleUrl = require('node:url').pathToFileURL(__filename).href;" },
+  // The banner precedes esbuild's own "use strict", which then has no effect.
+  banner: { js: "'use strict'; const moduleUrl = require('node:url').pathToFileURL(__filename).href;" },
   define: { 'import.meta.url': 'moduleUrl' },
 };
 
