@@ -6,7 +6,7 @@ import type { connect as connectToCluster } from './connect.ts';
 import type { EmbeddedStore, OpenOptions } from './embedded.ts';
 import type { Server, ServerOptions } from './server.ts';
 
-/** Connects to a cluster. The same as `connect` of `kvorum/client`. */
+/** Connects to a cluster. It loads and calls the `connect` that `kvorum/client` exports. */
 export const connect = (async (options: Parameters<typeof connectToCluster>[0]) =>
   (await import('./connect.ts')).connect(options)) as typeof connectToCluster;
 

@@ -1,6 +1,6 @@
 /**
- * Provides the pino package. The package build replaces this file with one that requires pino on the first
- * call (assembly/entries.js), because most programs never log through it.
+ * Returns pino's exports. Most programs never log through pino, so assembly/entries.js replaces this file
+ * with one that requires it on the first call.
  */
 import { destination, pino } from 'pino';
 

@@ -1,6 +1,6 @@
 /**
  * `kvorum check`: verifies an offline data directory without modifying it. With `--salvage`, it first
- * replaces a damaged log with its readable part, and applies the puts that a damaged table block holds up.
+ * replaces a damaged log with its readable part. It then replays the puts whose previous record is damaged.
  *
  * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */

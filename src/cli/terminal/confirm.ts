@@ -10,6 +10,7 @@ import { signalExitStatus } from './signals.ts';
 export async function isConfirmed(question: string): Promise<boolean> {
   if (!canPrompt())
     throw new KvError('INVALID_ARGUMENT', `${question} Nobody can answer here: say so with --yes`);
+  // Imported lazily, because most commands never prompt.
   const { createInterface } = await import('node:readline/promises');
   const lines = createInterface({ input: process.stdin, output: process.stderr });
   // readline intercepts Ctrl-C, so exit explicitly.

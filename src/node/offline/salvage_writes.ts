@@ -25,7 +25,7 @@ import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 
 /**
  * REQUIRES: the directory is locked, and its log is sound.
- * @throws KvError CORRUPT if the tree does not open or another command needs damaged data
+ * @throws KvError CORRUPT if the tree does not open or a command other than such a put needs damaged data
  */
 export async function salvageWrites(
   options: OfflineStoreOptions,
