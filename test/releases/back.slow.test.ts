@@ -9,6 +9,7 @@ import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { connect, open } from '../../src/index.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
+import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { readLevel } from '../../src/node/upgrade/level_record.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
@@ -16,12 +17,10 @@ import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/proces
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { contentOf, fill } from './content.ts';
-import { unpackProgram } from './kept_program.ts';
+import { KEPT_RELEASES, unpackProgram } from './kept_program.ts';
 
-const OLD = unpackProgram('0.1.0');
-const oldLibrary: { open: typeof open; connect: typeof connect } = await import(
-  pathToFileURL(OLD.index).href
-);
+const importLibrary = (index: string): Promise<{ open: typeof open; connect: typeof connect }> =>
+  import(pathToFileURL(index).href);
 
 async function storedLevel(path: string): Promise<number> {
   const create = async () => {
@@ -34,23 +33,27 @@ async function storedLevel(path: string): Promise<number> {
   return level;
 }
 
-test('a store in which nothing new was used opens with 0.1.0, and with this release again', async () => {
+test('a store in which nothing new was used opens with each earlier release, and with this one again', async () => {
   const path = temporaryDirectory();
-  const store = await open({ path });
+  let store = await open({ path });
   await fill(store);
-  const content = await contentOf(store);
+  for (const release of KEPT_RELEASES) {
+    const content = await contentOf(store);
+    await store.close();
+    const before = await (await importLibrary(unpackProgram(release).index)).open({ path });
+    assert.equal(await contentOf(before), content, release);
+    const { revision } = await before.put(`of ${release}`, 'x');
+    await before.close();
+    store = await open({ path });
+    assert.is((await store.getEntry(`of ${release}`))?.modRevision, revision, release);
+  }
   await store.close();
-  const before = await oldLibrary.open({ path });
-  assert.equal(await contentOf(before), content);
-  const { revision } = await before.put('of 0.1.0', 'x');
-  await before.close();
-  const again = await open({ path });
-  assert.is((await again.getEntry('of 0.1.0'))?.modRevision, revision);
-  await again.close();
   assert.is(await storedLevel(path), 0);
 });
 
 test('0.1.0 applies, copies and restores the level in force, and shows it to nobody', async () => {
+  const old = unpackProgram('0.1.0');
+  const oldLibrary = await importLibrary(old.index);
   const directory = temporaryDirectory();
   const path = join(directory, 'node');
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
@@ -74,17 +77,17 @@ test('0.1.0 applies, copies and restores the level in force, and shows it to nob
   node.command.child.kill('SIGKILL');
   await node.command.ended;
 
-  node = await serve({ data: path, clientPort, peerPort, main: OLD.main });
+  node = await serve({ data: path, clientPort, peerPort, main: old.main });
   assert.equal(await content(oldLibrary.connect), expected);
   const snapshot = join(directory, 'snapshot');
-  const saved = await kvorum(['snapshot', 'save', snapshot, ...endpoints], { main: OLD.main });
+  const saved = await kvorum(['snapshot', 'save', snapshot, ...endpoints], { main: old.main });
   assert.is(saved.status, 0, saved.stderr);
   await node.command.stop();
   const restored = join(directory, 'restored');
-  const restore = await kvorum(['restore', snapshot, '--data', restored], { main: OLD.main });
+  const restore = await kvorum(['restore', snapshot, '--data', restored], { main: old.main });
   assert.is(restore.status, 0, restore.stderr);
-  assert.is(await storedLevel(path), 1);
-  assert.is(await storedLevel(restored), 1);
+  assert.is(await storedLevel(path), SUPPORTED_LEVEL);
+  assert.is(await storedLevel(restored), SUPPORTED_LEVEL);
 });
 
 test.after(killAll);

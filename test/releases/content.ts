@@ -122,6 +122,8 @@ export async function stateOf(store: Store): Promise<{ keys: unknown[] } & Recor
   const roles = (await Promise.all((await auth.roles()).map((name) => auth.role(name)))).map((role) => [
     role.name,
     role.grants.map(({ permission, key, end }) => [permission, hex(key), hex(end)]),
+    // Release 0.1.0 has no actions.
+    ...(role.actions ?? []),
   ]);
   const quotas = (await upkeep.quotas()).map(({ prefix, ...rest }) => ({ prefix: hex(prefix), ...rest }));
   const state = { keys, leases, users, roles, quotas, alarms: await upkeep.alarms() };

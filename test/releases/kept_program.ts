@@ -6,14 +6,15 @@
  *
  * `lib/node/main.js` is the `kvorum` command, and `lib/node/index.js` is the library.
  */
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 
 const FILE = 'program.json.br';
-const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
+export const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
+export const KEPT_RELEASES = readdirSync(FIXTURES_DIR);
 
 export interface ProgramArchive {
   readonly texts: Readonly<Record<string, string>>;

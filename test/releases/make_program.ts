@@ -5,7 +5,7 @@
  *     node build/test/releases/make_program.js CHECKOUT test/releases/kept/VERSION
  */
 import { mkdirSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { build } from 'esbuild';
 import { writeProgram } from './kept_program.ts';
 
@@ -15,7 +15,7 @@ if (checkout === undefined || out === undefined) throw new Error('usage: make_pr
 /** The bundled modules load this file from `../../wasm/`. */
 const WASM = 'kvorum.wasm';
 const { outputFiles } = await build({
-  absWorkingDir: checkout,
+  absWorkingDir: resolve(checkout),
   entryPoints: {
     main: 'build/src/cli/main.js',
     index: 'build/src/index.js',
@@ -26,6 +26,8 @@ const { outputFiles } = await build({
   format: 'esm',
   platform: 'node',
   target: 'node20',
+  // The UMD build of jsonc-parser has requires that a bundler cannot follow.
+  mainFields: ['module', 'main'],
   minify: true,
   outdir: 'lib/node',
   write: false,

@@ -1,6 +1,7 @@
 /**
  * Generates a fixture with the state that only a server stores: client sessions with their last results,
- * enforced permissions, an active alarm and a saved snapshot. Run it once per release, after make_program.ts:
+ * enforced permissions, a raised feature level, an active alarm and a saved snapshot. Run it once per
+ * release, after make_program.ts:
  *
  *     node build/test/releases/make_served.js VERSION test/releases/kept/VERSION
  */
@@ -27,6 +28,8 @@ const node = await serve({ data, clientPort, peerPort, config: { storage: STORES
 const endpoints = [node.endpoint];
 const store = await library.connect({ endpoints });
 await fill(store);
+// Raises the feature level. Release 0.1.0 has no actions.
+if (release !== '0.1.0') await store.auth.grantAction('reading', 'backup');
 await store.auth.enable();
 const root = await library.connect({ endpoints, user: 'root', password: ROOT_PASSWORD });
 await root.put('of a session', 'that stays open');

@@ -2,9 +2,7 @@
  * Tests that data directories of earlier releases open and accept writes. Keys, retained history, leases,
  * users, roles and quotas must be intact.
  */
-import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { connect, open } from '../../src/index.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
@@ -15,14 +13,13 @@ import { loadOrSkip } from '../storage/rocksdb_lab.ts';
 import { test } from '../suite.ts';
 import { contentOf, ROOT_PASSWORD, stateOf } from './content.ts';
 import { extractFiles, readFixture } from './kept_files.ts';
+import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
 import { CLUSTER_CONFIG, extractToDisk, MEMBERS, STORES } from './kinds.ts';
 
-const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
-const releases = readdirSync(FIXTURES_DIR);
-assert.ok(releases.length > 0, 'no release is kept');
+assert.ok(KEPT_RELEASES.length > 0, 'no release is kept');
 const rocksdb = await loadOrSkip();
 
-for (const release of releases) {
+for (const release of KEPT_RELEASES) {
   const keptAs = (name: string) => readFixture(join(FIXTURES_DIR, release, `${name}.json.gz`));
 
   for (const name of ['closed', 'killed', 'rocksdb'] as const) {

@@ -53,6 +53,17 @@ const COMMANDS: Readonly<
     ['del colour', 0, /^deleted, revision \d+\n$/],
     ['del colour', 2, /^no such key\n$/],
   ],
+  '0.2.0': [
+    ['set app/colour blue --ttl 30s --timeout 5s', 0, /^OK revision \d+\n$/],
+    ['get app/colour', 0, /^blue$/],
+    ['get app/ --prefix', 0, /^app\/colour\tblue\n$/],
+    ['ls app/', 0, /^app\/colour\n$/],
+    ['role grant app --action members,backup', 0, /./],
+    ['upgrade status --json', 0, /^\{"level":[1-9]/],
+    ['top --once --json', 0, /"role":"leader"/],
+    ['del app/ --prefix', 0, /revision \d+\n$/],
+    ['rm app/colour', 2, /^no such key\n$/],
+  ],
 };
 
 for (const release of readdirSync(PROGRAMS)) {

@@ -6,8 +6,10 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { inspect } from 'node:util';
 import * as assert from 'uvu/assert';
 import type { connect } from '../../src/index.ts';
+import { FEATURES, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { Workload } from '../chaos/clients.ts';
 import { historyLines, transactionLines } from '../chaos/history_file.ts';
 import { checkHistories, checkRound, HISTORY_FILES } from '../chaos/judge.ts';
@@ -18,21 +20,26 @@ import { SeededRandom } from '../raft/random.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { EarlierClient } from './earlier_client.ts';
-import { unpackProgram } from './kept_program.ts';
+import { KEPT_RELEASES, unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 
-const OLD = unpackProgram('0.1.0');
 const CURRENT_BUILD = undefined;
+/** The highest feature level of each kept release. */
+const LEVELS: Readonly<Record<string, number>> = { '0.1.0': 0, '0.2.0': 1 };
 
-test('three nodes of 0.1.0 are upgraded under load, one of them back and forth', async () => {
-  const cluster = await RollingCluster.start(3, OLD.main);
+async function upgradeFrom(release: string): Promise<void> {
+  const { main, index } = unpackProgram(release);
+  const level = LEVELS[release];
+  assert.ok(level !== undefined, `LEVELS has no row for ${release}`);
+  const needsFinish = level < SUPPORTED_LEVEL;
+  const cluster = await RollingCluster.start(3, main);
   const run = (...words: string[]) => kvorum([...words, '--endpoints', cluster.endpoints.join()]);
   const recorder = new Recorder();
   const workload = new Workload(recorder, 2, new SeededRandom(1), () => cluster.endpoints);
   await workload.start();
   const watchers = new Watchers(recorder);
   await watchers.start(1, cluster.endpoints);
-  const old: { connect: typeof connect } = await import(pathToFileURL(OLD.index).href);
+  const old: { connect: typeof connect } = await import(pathToFileURL(index).href);
   const earlier = new EarlierClient(await old.connect({ endpoints: cluster.endpoints }), recorder);
   const progress = async (): Promise<void> => {
     const before = [...workload.successes, earlier.successes];
@@ -48,28 +55,31 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   for (const member of [second!, third!]) {
     await cluster.restartWith(member, CURRENT_BUILD);
     await progress();
+    if (!needsFinish) continue;
     const refused = await run('upgrade', 'finish');
     assert.is(refused.status, 1);
-    assert.match(refused.stderr, /node \d.* runs 0\.1\.0/);
+    assert.match(refused.stderr, new RegExp(`node \\d.* runs ${release}`));
   }
   // Run with a leader of each release.
   for (const leader of [second!, first]) {
     await cluster.admin.moveLeader(leader.id);
     await progress();
   }
-  await cluster.restartWith(second!, OLD.main);
+  await cluster.restartWith(second!, main);
   for (const member of [first, second!]) await cluster.restartWith(member, CURRENT_BUILD);
-  const joined = await cluster.join(OLD.main, third!);
+  const joined = await cluster.join(main, third!);
   await progress();
   await cluster.leave(joined);
 
   assert.is((await run('role', 'add', 'keepers')).status, 0);
-  const early = await run('role', 'grant', 'keepers', '--action', 'members');
-  assert.match(early.stderr, 'kvorum upgrade finish');
+  if (level < FEATURES.actionRights.since) {
+    const early = await run('role', 'grant', 'keepers', '--action', 'members');
+    assert.match(early.stderr, 'kvorum upgrade finish');
+  }
   assert.match((await run('upgrade', 'status')).stdout, 'level in force: 0');
   const finished = await run('upgrade', 'finish');
   assert.is(finished.status, 0, finished.stderr);
-  assert.match(finished.stdout, 'level in force: 1');
+  assert.match(finished.stdout, `level in force: ${SUPPORTED_LEVEL}`);
   assert.is((await run('role', 'grant', 'keepers', '--action', 'members')).status, 0);
   await progress();
 
@@ -100,11 +110,12 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   assert.equal([...failures, ...findings, ...(await checkHistories(directory))], []);
   await Promise.all([workload.close(), watchers.close()]);
 
+  if (!needsFinish) return cluster.close();
   // A node that restarts or joins with the earlier release is rejected and logs the reason.
   await cluster.stop(third!);
-  await cluster.startMember(third!, OLD.main);
+  await cluster.startMember(third!, main);
   const stranger = await cluster.place();
-  stranger.node = await serve({ ...stranger, args: ['--join', first.endpoint], main: OLD.main });
+  stranger.node = await serve({ ...stranger, args: ['--join', first.endpoint], main });
   for (const { command } of [third!.node!, stranger.node])
     await eventually('the refusal', () =>
       /its upgrade is finished/.test(command.stderr) ? true : undefined,
@@ -115,6 +126,15 @@ test('three nodes of 0.1.0 are upgraded under load, one of them back and forth',
   await cluster.startMember(third!, CURRENT_BUILD);
   await cluster.waitForCatchUp();
   await cluster.close();
+}
+
+test('three nodes of each earlier release are upgraded under load, one of them back and forth', async () => {
+  // The upgrades mostly wait, so they run side by side.
+  const outcomes = await Promise.allSettled(KEPT_RELEASES.map(upgradeFrom));
+  const failures = outcomes.flatMap((outcome, i) =>
+    outcome.status === 'rejected' ? [`from ${KEPT_RELEASES[i]}: ${inspect(outcome.reason)}`] : [],
+  );
+  assert.is(failures.length, 0, failures.join('\n'));
 });
 
 test.after(killAll);
