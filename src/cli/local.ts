@@ -5,8 +5,8 @@
  * this process exits for any reason.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { closeSync, mkdirSync, openSync } from 'node:fs';
-import { join, relative } from 'node:path';
+import { closeSync, existsSync, mkdirSync, openSync } from 'node:fs';
+import { join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { connectAdmin } from '../client/cluster/admin.ts';
 import { isError, KvError } from '../errors.ts';
@@ -140,12 +140,25 @@ class LocalCluster {
       await mustBeFree(client);
       if (this.#broker === undefined) await mustBeFree(peer);
     }
+    await this.#refuseForeignData();
     await this.#broker?.start();
     mkdirSync(this.#options.data, PRIVATE_DIRECTORY);
     await Promise.all(this.#nodes.map((node) => this.#start(node)));
     await this.#announce();
     await finished;
     this.#broker?.stop();
+  }
+
+  async #refuseForeignData(): Promise<void> {
+    // Imported lazily, because other commands do not need these modules.
+    const [{ refuseForeignDirectory }, { NodeDisk }] = await Promise.all([
+      import('../storage/disk/foreign_directory.ts'),
+      import('../storage/disk/node_disk.ts'),
+    ]);
+    const disk = new NodeDisk();
+    if (!this.#nodes.some(({ data }) => existsSync(join(data, 'node.json'))))
+      await refuseForeignDirectory(disk, resolve(this.#options.data), true);
+    for (const { data } of this.#nodes) await refuseForeignDirectory(disk, resolve(data));
   }
 
   async #start(node: LocalNode): Promise<void> {

@@ -3,7 +3,7 @@
  *
  * Invariants:
  * - Each file is replaced atomically, even if the command is killed.
- * - A key file is readable only by its owner from the moment it is created.
+ * - A key file is never more widely readable than a node accepts.
  * - Related files are replaced together.
  * - At most `MAX_FILE_BYTES` are read from a file.
  */
@@ -24,6 +24,7 @@ import { basename, dirname, join } from 'node:path';
 import { pemBlocks, pemOf } from '../../certificates/pem.ts';
 import { KvError, messageOf } from '../../errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { fileToReplace, inheritAccess } from '../terminal/replaced_file.ts';
 import { onSignals } from '../terminal/signals.ts';
 
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
@@ -47,7 +48,7 @@ export function makeFolder(path: string): void {
  */
 export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void {
   const tempFiles = files.map((file) => {
-    const { path } = file;
+    const path = withFileErrors(`write ${file.path}`, () => fileToReplace(file.path));
     return {
       file,
       path,
@@ -57,11 +58,14 @@ export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void
   // Ignore signals, so that the command does not exit between two related files.
   const restoreSignals = onSignals(() => undefined);
   try {
-    for (const { file, path, draft } of tempFiles)
-      withFileErrors(`write ${path}`, () => writeTempFile(draft, file));
-    for (const { path } of tempFiles)
-      if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() === true)
-        throw new KvError('INVALID_ARGUMENT', `cannot write ${path}: it is a folder`);
+    for (const { file, path, draft } of tempFiles) {
+      withFileErrors(`write ${path}`, () => {
+        writeTempFile(draft, file);
+        // Only a key of root may be readable by its group (private_file.ts).
+        const keyMode = lstatSync(path, { throwIfNoEntry: false })?.uid === 0 ? 0o640 : 0o600;
+        inheritAccess(draft, path, file.secret === true ? keyMode : 0o666);
+      });
+    }
     const put = mayReplace ? renameSync : renameNoReplace;
     for (const { path, draft } of tempFiles) withFileErrors(`write ${path}`, () => put(draft, path));
   } finally {

@@ -3,6 +3,7 @@ import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
+import { fileToReplace, inheritAccess } from '../terminal/replaced_file.ts';
 
 export function addSnapshot(program: Command): void {
   const snapshot = program.command('snapshot').description('copies of the whole store');
@@ -24,8 +25,15 @@ export function addSnapshot(program: Command): void {
           import('../../storage/disk/node_disk.ts'),
         ]);
         const path = resolve(file);
+        const target = fileToReplace(path);
         const { revision, sizeBytes, chunks } = await store.snapshot();
-        await saveSnapshot(new NodeDisk(), { path, directory: dirname(path), sizeBytes, chunks });
+        await saveSnapshot(new NodeDisk(), {
+          path: target,
+          directory: dirname(target),
+          sizeBytes,
+          chunks,
+          beforeRename: (draft) => inheritAccess(draft, target, 0o660),
+        });
         if (globals.json) return printJson({ file: path, revision, sizeBytes });
         print(path);
         note(`${sizeBytes} bytes, at revision ${revision}`);

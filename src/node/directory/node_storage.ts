@@ -26,6 +26,7 @@ import type { Configuration } from '../../raft/types.ts';
 import type { AppliedState } from '../../record.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
@@ -51,6 +52,8 @@ import { asStorageError } from './storage_error.ts';
 
 /** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */
 export const RECOVERY_DIRECTORY = 'recovery';
+/** Holds the new store while `kvorum restore` builds it (new_directory.ts). */
+export const RESTORE_DIRECTORY = 'log/restoring';
 
 export interface NodeStorage {
   readonly identity: Identity;
@@ -95,6 +98,7 @@ export async function openStorage(options: OpenStorageOptions): Promise<NodeStor
 async function open(options: OpenStorageOptions): Promise<NodeStorage> {
   const { disk, path } = options;
   try {
+    await refuseForeignDirectory(disk, path);
     // Make all directories durable first. A synced file is still lost if its directory is.
     for (const name of ['', '/log', '/tree', '/snapshots'])
       await makeDurableDirectory(disk, `${path}${name}`);
@@ -117,6 +121,7 @@ async function openLocked(
 ): Promise<NodeStorage> {
   const { disk, path, config, ports } = options;
   await refuseInterruptedRecovery(disk, path);
+  await refuseInterruptedRestore(disk, path);
   let identity = await readIdentity(disk, path);
   const isNew = identity === undefined;
   if (identity === undefined) {
@@ -183,6 +188,15 @@ async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void
   const file = `${path}/${RECOVERY_DIRECTORY}/node.json`;
   if (!(await disk.exists(file))) return;
   const problem = `a recovery was cut off: end it with "kvorum recover ${path}"`;
+  throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem } });
+}
+
+async function refuseInterruptedRestore(disk: Disk, path: string): Promise<void> {
+  const file = `${path}/${RESTORE_DIRECTORY}`;
+  if (!(await disk.exists(file))) return;
+  // A restore moves node.json last, so only its cleanup is missing.
+  if (await disk.exists(`${path}/node.json`)) return disk.removeTree(file);
+  const problem = 'a restore into this directory was interrupted: run "kvorum restore" again';
   throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem } });
 }
 

@@ -3,17 +3,22 @@ import { KvError } from '../../errors.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { asStorageError } from '../directory/storage_error.ts';
 
+/** The entries of a data directory that offline commands create, with their temporary and set-aside forms. */
+export const STORE_ENTRY =
+  /^(log|tree|snapshots|recovery|log\.durable|(node|epochs|release)\.json)(\.(new|recovered|salvaging|salvaged|damaged-\d+|before-recovery-\d+)(\.durable)?)?$/;
+
 export const nodeNotFoundError = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
 
 /**
- * Runs `use` while the directory is locked, and converts its disk errors.
+ * Runs `use` while the directory is locked, and converts its disk errors. What root creates goes to the
+ * directory's owner, whose node could not open it otherwise.
  * @throws KvError LOCKED, NO_SPACE, STORAGE_FAILED
  */
 export async function withLockedDirectory<T>(disk: Disk, path: string, use: () => Promise<T>): Promise<T> {
   const lock = await lockDirectory(disk, path);
   try {
-    return await use();
+    return await use().finally(() => disk.giveToOwner?.(path, STORE_ENTRY));
   } catch (error) {
     throw asStorageError(error);
   } finally {
@@ -27,12 +32,12 @@ export async function lockDirectory(disk: Disk, path: string): Promise<{ release
     return await disk.lock(path);
   } catch (error) {
     if (error instanceof DiskError && error.code === 'LOCKED') {
-      throw new KvError('LOCKED', `${error.message}: stop the node before checking its directory`, {
+      throw new KvError('LOCKED', `${error.message}: stop it first`, {
         cause: error,
       });
     }
     if (error instanceof DiskError) {
-      throw new KvError('STORAGE_FAILED', `${path} cannot be locked for the check: ${error.message}`, {
+      throw new KvError('STORAGE_FAILED', `${path} cannot be locked: ${error.message}`, {
         cause: error,
         details: { file: error.path },
       });

@@ -2,7 +2,7 @@
  * Creates a data directory with a new cluster id from a snapshot, to replace a lost cluster or clone a live
  * one.
  *
- * The directory is built as `PATH.restoring` and renamed when complete. The caller supplies the members.
+ * No node starts from the directory until it is complete (new_directory.ts). The caller supplies the members.
  * Sessions and alarms are dropped; users, leases and quotas are kept. A lease that has expired in the
  * meantime is revoked when the cluster starts.
  *
@@ -19,13 +19,12 @@ import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { Member } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
 import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
 import { openPortable } from '../../storage/snapshot/trailer.ts';
 import { restoredIdentity } from '../directory/founding.ts';
 import { openStorage } from '../directory/node_storage.ts';
-import { asStorageError } from '../directory/storage_error.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
+import { buildDirectoryAtomically } from './new_directory.ts';
 import type { LogStart } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
 
@@ -70,31 +69,6 @@ export async function restoreDirectory(options: RestoreOptions): Promise<Restore
   });
 }
 
-/** Runs `build` in a temporary directory and renames that to `path` on success. */
-export async function buildDirectoryAtomically<T>(
-  { disk, path }: Pick<NewDirectoryOptions, 'disk' | 'path'>,
-  build: (tempPath: string) => Promise<T>,
-): Promise<T> {
-  const tempPath = `${path}.restoring`;
-  try {
-    if ((await disk.exists(path)) && (await disk.list(path)).length > 0)
-      throw new KvError('INVALID_ARGUMENT', `${path} is not empty: a restore makes a new directory`);
-    try {
-      await disk.removeTree(tempPath);
-      const built = await build(tempPath);
-      await disk.removeTree(path);
-      await disk.rename(tempPath, path);
-      await disk.syncDirectory(parentOf(path));
-      return built;
-    } catch (error) {
-      await disk.removeTree(tempPath);
-      throw error;
-    }
-  } catch (error) {
-    throw asStorageError(error);
-  }
-}
-
 async function buildDataDirectory(
   options: RestoreOptions,
   path: string,
@@ -106,7 +80,6 @@ async function buildDataDirectory(
   const seed = clusterIdSeed(options, { index, term, revision: kv.revision });
   const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
   const { configuration, clusterId } = identity;
-  await makeDurableDirectory(disk, path);
   const storage = await openStorage({ disk, path, config, ports, create: async () => identity });
   try {
     const applied = { index, term, state: encodeNodeState({ configuration, kv }) };
@@ -132,9 +105,4 @@ export function clusterIdSeed(
   return createHash('sha256')
     .update(JSON.stringify([members, index, term, revision]))
     .digest();
-}
-
-function parentOf(path: string): string {
-  const end = path.lastIndexOf('/');
-  return end < 0 ? '.' : end === 0 ? '/' : path.slice(0, end);
 }

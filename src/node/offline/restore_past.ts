@@ -6,9 +6,10 @@
 import { restoredIdentity } from '../directory/founding.ts';
 import { writeIdentity } from '../directory/identity.ts';
 import { createLogAt } from './begin_log.ts';
+import { buildDirectoryAtomically } from './new_directory.ts';
 import { openAtPointInTime, type PointInTimeSource } from './past_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
-import { buildDirectoryAtomically, clusterIdSeed, type NewDirectoryOptions } from './restore.ts';
+import { clusterIdSeed, type NewDirectoryOptions } from './restore.ts';
 
 export interface PointInTimeRestoreResult {
   readonly clusterId: string;

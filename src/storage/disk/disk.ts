@@ -64,6 +64,8 @@ export interface Disk {
   removeTree(path: string): Promise<void>;
   /** Makes creates, renames, links and removals in a directory durable. */
   syncDirectory(path: string): Promise<void>;
+  /** If run by root, gives root's files under the matching `entries` to the owner of the directory. */
+  giveToOwner?(path: string, entries: RegExp): Promise<void>;
   spaceLeftBytes(path: string): Promise<number>;
   /**
    * Locks a directory exclusively until release or process exit. Throws LOCKED, naming the holder, if it is

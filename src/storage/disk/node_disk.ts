@@ -171,7 +171,8 @@ class NodeFile implements DiskFile {
 const openFile = promisify(fs.open);
 
 const FLAGS = {
-  read: fs.constants.O_RDONLY,
+  // Without O_NONBLOCK, opening a named pipe would wait for a writer.
+  read: fs.constants.O_RDONLY | (fs.constants.O_NONBLOCK ?? 0),
   create: fs.constants.O_RDWR | fs.constants.O_CREAT | fs.constants.O_EXCL,
   open: fs.constants.O_RDWR | fs.constants.O_CREAT,
 } as const;
@@ -244,6 +245,21 @@ export class NodeDisk implements Disk {
       } finally {
         await handle.close();
       }
+    });
+  }
+
+  giveToOwner(path: string, entries: RegExp): Promise<void> {
+    return runFsCall(path, async () => {
+      const { uid, gid } = await fs.promises.stat(path);
+      if (process.geteuid?.() !== 0 || uid === 0) return;
+      const give = async (entry: string): Promise<void> => {
+        const stats = await fs.promises.lstat(entry);
+        if (stats.isDirectory()) for (const name of await this.list(entry)) await give(join(entry, name));
+        // A second hard link may be to a file outside of the directory.
+        if (stats.uid === 0 && (stats.isDirectory() || stats.nlink === 1))
+          await fs.promises.lchown(entry, uid, gid);
+      };
+      for (const name of await this.list(path)) if (entries.test(name)) await give(join(path, name));
     });
   }
 

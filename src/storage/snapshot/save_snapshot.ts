@@ -15,6 +15,8 @@ export interface SavedSnapshot {
   /** Expected total size of all chunks. */
   readonly sizeBytes: number;
   readonly chunks: AsyncIterable<Uint8Array>;
+  /** Called with the complete temporary file, before it replaces the target. */
+  readonly beforeRename?: (tempPath: string) => void;
 }
 
 /** @throws KvError CORRUPT, NO_SPACE, STORAGE_FAILED, or any error from `chunks`. */
@@ -28,6 +30,7 @@ export async function saveSnapshot(disk: Disk, snapshot: SavedSnapshot): Promise
       await write(disk, tempPath, snapshot);
       const reader = await openPortable(disk, tempPath);
       await reader.close();
+      snapshot.beforeRename?.(tempPath);
       await disk.rename(tempPath, path);
       await disk.syncDirectory(directory);
     } catch (error) {

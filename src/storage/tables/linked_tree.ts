@@ -3,11 +3,11 @@
  *
  * Invariant: the source tree is unaffected. Tables are immutable, and each tree removes only its own links.
  */
-import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
-import { parseTableName } from '../../storage/tables/format/format.ts';
-import { MANIFEST_NAME } from '../../storage/tables/format/manifest.ts';
-import { TABLES_DIRECTORY } from '../../storage/tables/table_store.ts';
+import { type Disk, DiskError } from '../disk/disk.ts';
+import { makeDurableDirectory } from '../disk/durable_directory.ts';
+import { parseTableName } from './format/format.ts';
+import { MANIFEST_NAME } from './format/manifest.ts';
+import { TABLES_DIRECTORY } from './table_store.ts';
 
 const CHUNK_BYTES = 1024 * 1024;
 

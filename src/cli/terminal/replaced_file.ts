@@ -1,0 +1,36 @@
+/**
+ * Prepares the atomic replacement of a file that a user names. A plain rename would replace a link instead of
+ * its target, put a regular file in the place of a device, and lose the file's owner and mode.
+ */
+import { chmodSync, chownSync, lstatSync, readlinkSync, realpathSync, statSync } from 'node:fs';
+import { dirname, resolve } from 'node:path';
+import { KvError } from '../../errors.ts';
+
+/**
+ * Returns the path that a new file must be renamed to. Follows links, also to a file that does not exist yet.
+ * @throws KvError INVALID_ARGUMENT if something other than a regular file is there; errors of node:fs
+ */
+export function fileToReplace(path: string): string {
+  const stats = statSync(path, { throwIfNoEntry: false });
+  if (stats !== undefined && !stats.isFile()) {
+    const kind = stats.isDirectory() ? 'a folder' : 'not a regular file';
+    throw new KvError('INVALID_ARGUMENT', `cannot write ${path}: it is ${kind}`);
+  }
+  if (lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() !== true) return path;
+  return fileToReplace(resolve(realpathSync(dirname(path)), readlinkSync(path)));
+}
+
+/**
+ * Gives `draft` the owner, the group and the `allowedMode` bits of the file at `path`, if there is one. Where
+ * this user may not pass the ownership on, the draft keeps its own mode too, which was chosen for its group.
+ */
+export function inheritAccess(draft: string, path: string, allowedMode: number): void {
+  const stats = statSync(path, { throwIfNoEntry: false });
+  if (stats === undefined || process.platform === 'win32') return;
+  try {
+    chownSync(draft, stats.uid, stats.gid);
+    chmodSync(draft, stats.mode & allowedMode);
+  } catch (error) {
+    if (!['EPERM', 'EINVAL', 'ENOTSUP'].includes(String((error as NodeJS.ErrnoException).code))) throw error;
+  }
+}

@@ -1,0 +1,106 @@
+/**
+ * Fills an empty directory with a new store. The directory itself is never replaced, so it may be a mount
+ * point or a link, and it keeps its mode and owner.
+ *
+ * The store is built in `log/restoring/` and then moved into place, node.json last. Every release refuses to
+ * start on a directory that has something in `log/` and no node.json.
+ *
+ * Invariants:
+ * - After a crash the directory is untouched, or holds the whole store, or no node starts from it. In the
+ *   last case the restore can be repeated.
+ * - A failure leaves the directory as empty, or as unusable, as it was.
+ */
+import { KvError } from '../../errors.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
+import { RESTORE_DIRECTORY } from '../directory/node_storage.ts';
+import { asStorageError } from '../directory/storage_error.ts';
+import { STORE_ENTRY, withLockedDirectory } from './locked_directory.ts';
+
+/** What file systems, desktops and a killed holder of the lock leave in a directory that counts as empty. */
+const IGNORED_ENTRY =
+  /^(lost\+found|\.(DS_Store|Trashes|Spotlight-V100|fseventsd|snapshots?|zfs|gitkeep|keep)|System Volume Information|\$RECYCLE\.BIN|Thumbs\.db|desktop\.ini|LOCK(\.socket|\.[0-9a-f]{12})?)$/;
+
+/** Runs `build` in a temporary directory, and moves its contents to `path` on success. */
+export async function buildDirectoryAtomically<T>(
+  { disk, path }: { readonly disk: Disk; readonly path: string },
+  build: (tempPath: string) => Promise<T>,
+): Promise<T> {
+  try {
+    await refuseForeignDirectory(disk, path);
+    const isNew = !(await disk.exists(path));
+    // Checked before the lock too, because locking writes a file.
+    if (!isNew) await refuseUsedDirectory(disk, path);
+    try {
+      await makeDurableDirectory(disk, path);
+      return await withLockedDirectory(disk, path, () => fill(disk, path, build));
+    } catch (error) {
+      if (isNew && (await disk.exists(path)) && (await disk.list(path)).length === 0)
+        await disk.removeTree(path);
+      throw error;
+    }
+  } catch (error) {
+    throw asStorageError(error);
+  }
+}
+
+async function refuseUsedDirectory(disk: Disk, path: string): Promise<void> {
+  const wasInterrupted = await disk.exists(`${path}/${RESTORE_DIRECTORY}`);
+  for (const name of await disk.list(path)) {
+    if (IGNORED_ENTRY.test(name) || (wasInterrupted && name !== 'node.json' && STORE_ENTRY.test(name)))
+      continue;
+    if (name === 'log' && (await disk.list(`${path}/log`)).length === 0) continue;
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `${path} is not empty (it holds ${name}): restore into an empty or a new directory`,
+    );
+  }
+}
+
+async function fill<T>(disk: Disk, path: string, build: (tempPath: string) => Promise<T>): Promise<T> {
+  await refuseUsedDirectory(disk, path);
+  const tempPath = `${path}/${RESTORE_DIRECTORY}`;
+  const wasInterrupted = await disk.exists(tempPath);
+  const hadLog = await disk.exists(`${path}/log`);
+  try {
+    await makeDurableDirectory(disk, tempPath);
+    await clear(disk, path);
+    const built = await build(tempPath);
+    await moveEntries(disk, `${tempPath}/log`, `${path}/log`, () => true);
+    await moveEntries(disk, tempPath, path, (name) => name !== 'log' && name !== 'node.json');
+    await moveEntries(disk, tempPath, path, (name) => name === 'node.json');
+    await disk.removeTree(tempPath);
+    await disk.syncDirectory(`${path}/log`);
+    return built;
+  } catch (error) {
+    await clear(disk, path);
+    if (!wasInterrupted) await disk.removeTree(hadLog ? tempPath : `${path}/log`);
+    throw error;
+  }
+}
+
+/** Removes the files of an unfinished restore, but keeps its directory, which keeps nodes from starting. */
+async function clear(disk: Disk, path: string): Promise<void> {
+  const removeEntries = async (directory: string, isChosen: (name: string) => boolean): Promise<void> => {
+    const names = (await disk.exists(directory)) ? (await disk.list(directory)).filter(isChosen) : [];
+    for (const name of names) await disk.removeTree(`${directory}/${name}`);
+    if (names.length > 0) await disk.syncDirectory(directory);
+  };
+  await removeEntries(path, (name) => name === 'node.json');
+  await removeEntries(path, (name) => name !== 'log' && STORE_ENTRY.test(name));
+  await removeEntries(`${path}/log`, (name) => `log/${name}` !== RESTORE_DIRECTORY);
+  await removeEntries(`${path}/${RESTORE_DIRECTORY}`, () => true);
+}
+
+async function moveEntries(
+  disk: Disk,
+  from: string,
+  to: string,
+  isChosen: (name: string) => boolean,
+): Promise<void> {
+  for (const name of (await disk.list(from)).filter(isChosen))
+    await disk.rename(`${from}/${name}`, `${to}/${name}`);
+  await disk.syncDirectory(to);
+  await disk.syncDirectory(from);
+}

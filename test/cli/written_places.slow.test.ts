@@ -1,0 +1,97 @@
+/** Tests that commands write into the places that they are given: links, modes and owners stay. */
+import { execFileSync } from 'node:child_process';
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { open } from '../../src/embedded.ts';
+import { silentLogger } from '../../src/observability/logger.ts';
+import { startServer } from '../../src/server.ts';
+import { text } from '../bytes.ts';
+import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { test } from '../suite.ts';
+
+const root = temporaryDirectory();
+const at = (name: string): string => join(root, name);
+/** Only root can give files away. */
+const OWNER = process.getuid?.() === 0 ? 1234 : fs.statSync(root).uid;
+
+function accessOf(path: string): readonly [number, number] {
+  const { mode, uid } = fs.statSync(path);
+  return [mode & 0o777, uid];
+}
+
+function setAccess(path: string, mode: number): void {
+  fs.chmodSync(path, mode);
+  fs.chownSync(path, OWNER, -1);
+}
+
+test('snapshot save writes through a link, keeps the access of the file, and refuses a pipe', async () => {
+  const server = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
+  const node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
+  try {
+    const run = (...args: string[]) => kvorum([...args, '--endpoints', node.clientAddress]);
+    await run('put', 'key', 'value');
+    fs.writeFileSync(at('backup'), 'old');
+    setAccess(at('backup'), 0o640);
+    fs.symlinkSync('backup', at('latest'));
+    assert.is((await run('snapshot', 'save', at('latest'))).status, 0);
+    assert.ok(fs.lstatSync(at('latest')).isSymbolicLink());
+    assert.ok(fs.statSync(at('backup')).size > 100);
+    assert.equal(accessOf(at('backup')), [0o640, OWNER]);
+    execFileSync('mkfifo', [at('pipe')]);
+    assert.match((await run('snapshot', 'save', at('pipe'))).stderr, 'not a regular file');
+    assert.ok(fs.statSync(at('pipe')).isFIFO());
+  } finally {
+    await node.stop();
+  }
+});
+
+test('restore fills the directory behind a link, with files of its owner', async () => {
+  fs.mkdirSync(at('volume/lost+found'), { recursive: true });
+  setAccess(at('volume'), 0o750);
+  fs.symlinkSync(at('volume'), at('link'));
+  const { status, stderr } = await kvorum(['restore', at('backup'), '--data', at('link')]);
+  assert.is(status, 0, stderr);
+  assert.equal(accessOf(at('volume')), [0o750, OWNER]);
+  for (const name of fs.readdirSync(at('volume'), { recursive: true, encoding: 'utf8' }))
+    if (name !== 'lost+found') assert.is(accessOf(at(`volume/${name}`))[1], OWNER, name);
+  await using store = await open({ path: at('volume'), logger: silentLogger });
+  assert.is(text(await store.get('key')), 'value');
+});
+
+test('restore leaves a dangling link alone', async () => {
+  fs.symlinkSync(at('unmounted/data'), at('dangling'));
+  assert.is.not((await kvorum(['restore', at('backup'), '--data', at('dangling')])).status, 0);
+  assert.ok(fs.lstatSync(at('dangling')).isSymbolicLink());
+});
+
+test('certs writes through a link and keeps the owner of a key', async () => {
+  const issue = ['certs', 'client', 'ann', '--dir', at('certs')];
+  await kvorum(['certs', 'init', '--dir', at('certs')]);
+  await kvorum(issue);
+  const key = at(`certs/${fs.readdirSync(at('certs')).find((name) => name.endsWith('ann-key.pem'))}`);
+  const before = fs.readFileSync(key, 'utf8');
+  fs.renameSync(key, at('key'));
+  setAccess(at('key'), 0o644);
+  fs.symlinkSync(at('key'), key);
+  assert.is((await kvorum(issue)).status, 0);
+  assert.is.not(fs.readFileSync(at('key'), 'utf8'), before);
+  assert.equal(accessOf(at('key')), [0o600, OWNER]);
+});
+
+test('serve, local and restore write nothing into the directory of another database', async () => {
+  fs.mkdirSync(at('etcd/member/snap'), { recursive: true });
+  const [port] = await freePorts(1);
+  const local = ['local', '--nodes', '1', '--base-port', String(port)];
+  const serve = ['serve', '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--etcd-listen', 'none'];
+  for (const args of [serve, local, ['restore', at('backup')]]) {
+    const { status, stderr } = await kvorum([...args, '--data', at('etcd')]);
+    assert.match(stderr, 'found data of etcd');
+    assert.is.not(status, 0);
+    assert.equal(fs.readdirSync(at('etcd')), ['member']);
+  }
+  assert.match((await kvorum([...local, '--data', at('node')])).stderr, 'found a Kvorum data directory');
+});
+
+test.run();
