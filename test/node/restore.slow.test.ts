@@ -130,6 +130,8 @@ test('a store that was restored has a new id, a higher revision, and no history 
         service.watch({ start: storedKey(bytes('k')), end: undefined, fromRevision, prevKv: false }, sink);
       for (const seen of [revision - 5, revision, revision + 7])
         assert.is(await codeOf(from(seen)), 'COMPACTED');
+      assert.is(await codeOf(from(revision + 999)), 'COMPACTED');
+      assert.is(await codeOf(from(revision + 1_000)), 'fine', 'the newest revision');
       assert.is(await codeOf(from(revision + 1_001)), 'fine');
       const result = await service.write(encodePut('new', '1', 0, 0, 0, 0));
       assert.is(result.revision, revision + 1_001);

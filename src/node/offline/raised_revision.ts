@@ -28,6 +28,8 @@ export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
   const restartedQuotas = quotas?.map((quota) =>
     quota.countingFrom === 0 ? quota : { ...quota, countingFrom: revision, bytes: 0, keys: 0 },
   );
-  const restored = { ...rest, revision, compactRevision: revision, sessions: [], auth: users };
+  // The newest revision stays uncompacted, so that a watch can start at the revision that a read reports.
+  const compactRevision = Math.max(kv.compactRevision, revision - 1);
+  const restored = { ...rest, revision, compactRevision, sessions: [], auth: users };
   return restartedQuotas === undefined ? restored : { ...restored, quotas: restartedQuotas };
 }

@@ -47,7 +47,7 @@ export interface RestoreOptions extends NewDirectoryOptions {
 
 export interface RestoreResult {
   readonly clusterId: string;
-  /** The revision of the restored store. Equals its compaction revision. */
+  /** The revision of the restored store. */
   readonly revision: number;
   readonly records: number;
 }
