@@ -4,8 +4,8 @@
  * Missing keys are restored. Changed and added keys are left alone unless `mode` says otherwise, because
  * those writes may be intentional.
  *
- * Keys that have since expired or lost their lease are not restored. A lock without its lease would be held
- * forever.
+ * A key's TTL and lease are part of its state. A version whose TTL or lease has ended since is not restored,
+ * because a lock without its lease would be held forever.
  *
  * Invariant: both sides are streamed in key order, one page at a time. Only the keys being compared are
  * retained.
@@ -13,25 +13,30 @@
 import type { KeyEntry } from '../client/types/store_types.ts';
 import { compareKeys } from '../record.ts';
 
+/** A restored TTL ends later than the original by the latency of its write. */
+const EXPIRY_TOLERANCE_MS = 1_000;
+
 export type PastEntry = Pick<KeyEntry, 'key' | 'value' | 'lease' | 'expiresAtMs'>;
 
 /**
  * Which changes a restore reverts:
  * - `missing`: restores only deleted keys.
- * - `replace`: also resets changed keys to their old values.
- * - `exact`: also deletes keys created since the restore point.
+ * - `replace`: also resets changed keys to their old value, TTL and lease.
+ * - `exact`: also deletes keys that would not exist without the writes since the restore point.
  */
 export type RestoreMode = 'missing' | 'replace' | 'exact';
 
 export type ChangeKind =
   /** The key was deleted after the restore point. */
   | 'missing'
-  /** The key now has a different value. */
+  /** The key now has a different value, TTL or lease. */
   | 'changed'
   /** The key did not exist at the restore point. */
   | 'added'
   /** The key is gone, and its TTL or lease has ended anyway. */
   | 'ended'
+  /** The key was rewritten, and its old TTL or lease has ended. */
+  | 'outlived'
   | 'same';
 
 export interface KeyChange {
@@ -44,7 +49,8 @@ export interface KeyChange {
 export interface ChangesOptions {
   readonly past: AsyncIterable<PastEntry>;
   readonly present: AsyncIterable<KeyEntry>;
-  readonly nowMs: number;
+  /** Returns the store time, which expiry times refer to. */
+  readonly nowMs: () => number;
   /** Returns whether a lease still exists. */
   readonly hasLease: (id: bigint) => Promise<boolean>;
 }
@@ -78,17 +84,26 @@ async function changeOf(
   if (past === undefined) return { kind: 'added', key, past, present };
   if (present === undefined)
     return { kind: (await hasExpired(options, past)) ? 'ended' : 'missing', key, past, present };
-  const isSame = Buffer.compare(past.value, present.value) === 0;
-  return { kind: isSame ? 'same' : 'changed', key, past, present };
+  if (isSame(past, present)) return { kind: 'same', key, past, present };
+  return { kind: (await hasExpired(options, past)) ? 'outlived' : 'changed', key, past, present };
+}
+
+function isSame(past: PastEntry, present: KeyEntry): boolean {
+  return (
+    past.lease === present.lease &&
+    Math.abs((past.expiresAtMs ?? 0) - (present.expiresAtMs ?? 0)) <= EXPIRY_TOLERANCE_MS &&
+    Buffer.compare(past.value, present.value) === 0
+  );
 }
 
 async function hasExpired({ nowMs, hasLease }: ChangesOptions, past: PastEntry): Promise<boolean> {
-  if (past.expiresAtMs !== undefined && past.expiresAtMs <= nowMs) return true;
+  if (past.expiresAtMs !== undefined && past.expiresAtMs <= nowMs()) return true;
   return past.lease !== undefined && !(await hasLease(past.lease));
 }
 
 /** Returns whether `mode` reverts this kind of change. */
 export function shouldRevert(kind: ChangeKind, mode: RestoreMode): boolean {
   if (kind === 'missing') return true;
-  return (kind === 'changed' && mode !== 'missing') || (kind === 'added' && mode === 'exact');
+  if (kind === 'changed') return mode !== 'missing';
+  return (kind === 'added' || kind === 'outlived') && mode === 'exact';
 }

@@ -8,7 +8,7 @@
  * - Keys outside the prefix are not touched.
  * - Running an interrupted restore again completes it.
  */
-import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../client/types/store_types.ts';
+import type { Store, TxnOperation } from '../client/types/store_types.ts';
 import { KvError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import {
@@ -26,7 +26,8 @@ const MAX_EXAMPLE_KEYS = 5;
 
 export interface PrefixRestoreOptions {
   readonly store: Store;
-  readonly clock: Clock;
+  /** Must show the store time, which expiry times refer to. */
+  readonly clock: Pick<Clock, 'wallMs'>;
   readonly prefix: string | Uint8Array;
   /** Yields the keys under the prefix at the restore point, in order. Called once per pass. */
   readonly past: () => AsyncIterable<PastEntry>;
@@ -50,12 +51,13 @@ export interface PrefixRestoreResult {
 
 /** Summarizes the changes since the restore point without writing anything. */
 export async function prefixDifference(options: PrefixRestoreOptions): Promise<PrefixDifference> {
-  const counts = { missing: 0, changed: 0, added: 0, ended: 0, same: 0 };
+  const counts = { missing: 0, changed: 0, added: 0, ended: 0, outlived: 0, same: 0 };
   const examples: Record<ChangeKind, Uint8Array[]> = {
     missing: [],
     changed: [],
     added: [],
     ended: [],
+    outlived: [],
     same: [],
   };
   for await (const { kind, key } of findChanges(options)) {
@@ -93,7 +95,7 @@ function findChanges({
   return changesOf({
     past: past(),
     present: store.scan({ prefix }),
-    nowMs: clock.wallMs(),
+    nowMs: () => clock.wallMs(),
     hasLease: async (id) => {
       let exists = leases.get(id);
       if (exists === undefined) {
@@ -109,14 +111,9 @@ function findChanges({
 
 const MAX_CACHED_LEASES = 10_000;
 
-interface Undo {
-  readonly compare: TxnCompare;
-  readonly operation: TxnOperation;
-}
-
 class ChangeWriter {
   readonly #options: PrefixRestoreOptions;
-  #pending: Undo[] = [];
+  #pending: KeyChange[] = [];
   #bytes = 0;
   #result = { restored: 0, deleted: 0, skipped: 0, revision: 0 };
 
@@ -131,7 +128,7 @@ class ChangeWriter {
   async add(change: KeyChange): Promise<void> {
     const bytes = change.key.length + (change.past?.value.length ?? 0);
     if (this.#pending.length >= MAX_OPERATIONS || this.#bytes + bytes > MAX_BYTES) await this.flush();
-    this.#pending.push(this.#undoOf(change));
+    this.#pending.push(change);
     this.#bytes += bytes;
   }
 
@@ -145,17 +142,18 @@ class ChangeWriter {
   }
 
   /** Returns false and writes nothing if a key has changed or a lease has ended. */
-  async #write(undos: readonly Undo[]): Promise<boolean> {
+  async #write(undos: readonly KeyChange[]): Promise<boolean> {
+    const nowMs = this.#options.clock.wallMs();
     const request = {
-      compare: undos.map(({ compare }) => compare),
-      then: undos.map(({ operation }) => operation),
+      compare: undos.map(({ key, present }) => ({ key, modRevision: present?.modRevision ?? 0 })),
+      then: undos.map((change) => undoOperation(change, nowMs)),
     };
     const response = await this.#options.store.txn(request).catch((error: unknown) => {
       if (error instanceof KvError && error.code === 'LEASE_NOT_FOUND') return undefined;
       throw error;
     });
     if (response?.succeeded !== true) return false;
-    const deleted = undos.filter(({ operation }) => operation.type === 'delete').length;
+    const deleted = undos.filter(isDeletion).length;
     this.#result = {
       ...this.#result,
       restored: this.#result.restored + undos.length - deleted,
@@ -164,26 +162,14 @@ class ChangeWriter {
     };
     return true;
   }
+}
 
-  #undoOf({ key, past, present }: KeyChange): Undo {
-    const compare: TxnCompare = { key, modRevision: present?.modRevision ?? 0 };
-    if (past === undefined) return { compare, operation: { type: 'delete', key } };
-    return {
-      compare,
-      operation: { type: 'put', key, value: past.value, ...this.#expiryOptions(past, present) },
-    };
-  }
+const isDeletion = ({ kind }: KeyChange): boolean => kind === 'added' || kind === 'outlived';
 
-  /** An existing key keeps its current lease and expiry. A recreated key gets its old ones. */
-  #expiryOptions(
-    { expiresAtMs, lease }: PastEntry,
-    present: KeyEntry | undefined,
-  ): { ttlMs?: number; lease?: bigint } {
-    const { clock } = this.#options;
-    const source = present ?? { expiresAtMs, lease };
-    return {
-      ...(source.expiresAtMs !== undefined && { ttlMs: Math.max(1, source.expiresAtMs - clock.wallMs()) }),
-      ...(source.lease !== undefined && { lease: source.lease }),
-    };
-  }
+function undoOperation(change: KeyChange, nowMs: number): TxnOperation {
+  const { key, past } = change;
+  if (past === undefined || isDeletion(change)) return { type: 'delete', key };
+  const { value, lease, expiresAtMs } = past;
+  const ttlMs = expiresAtMs === undefined ? undefined : Math.max(1, expiresAtMs - nowMs);
+  return { type: 'put', key, value, lease, ttlMs };
 }

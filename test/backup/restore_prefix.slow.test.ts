@@ -77,7 +77,7 @@ test('missing keys come back; what was written since stays unless told otherwise
   withStore(async (store) => {
     const revision = await simulateAccidentalDelete(store);
     const { counts, examples } = await prefixDifference(optionsFor(store, revision));
-    assert.equal(counts, { missing: 249, changed: 1, added: 1, ended: 0, same: 0 });
+    assert.equal(counts, { missing: 249, changed: 1, added: 1, ended: 0, outlived: 0, same: 0 });
     assert.equal(examples.changed.map(text), ['app/1']);
     assert.equal(Object.keys(await contentOf(store)).length, 4, 'nothing was written');
 
@@ -91,7 +91,7 @@ test('missing keys come back; what was written since stays unless told otherwise
     assert.is((await restorePrefix(optionsFor(store, revision, { mode: 'replace' }))).restored, 1);
     assert.equal((await restorePrefix(optionsFor(store, revision, { mode: 'exact' }))).deleted, 1);
     const { counts: left } = await prefixDifference(optionsFor(store, revision));
-    assert.equal(left, { missing: 0, changed: 0, added: 0, ended: 0, same: 250 });
+    assert.equal(left, { missing: 0, changed: 0, added: 0, ended: 0, outlived: 0, same: 250 });
     assert.is((await contentOf(store))['apple'], 'changed outside');
   }));
 
@@ -144,6 +144,50 @@ test('keys come back with their lease and time to live, or not at all when those
     assert.is((await store.getEntry('app/kept'))?.lease, kept.id);
     const after = (await store.getEntry('app/long'))?.expiresAtMs ?? 0;
     assert.ok(Math.abs(after - before) < 2_000);
+  }));
+
+test('removes the time to live and the lease that keys got after the restore point', () =>
+  withStore(async (store) => {
+    await store.put('app/overwritten', 'good');
+    await store.put('app/leased', 'good');
+    const { revision } = await store.put('app/touched', 'good');
+    const { id } = await store.leases.grant({ ttlMs: 60_000 });
+    await store.put('app/overwritten', 'bad', { ttlMs: 60_000 });
+    await store.put('app/leased', 'good', { lease: id });
+    await store.touch('app/touched', { ttlMs: 60_000 });
+    assert.is((await restorePrefix(optionsFor(store, revision, { mode: 'replace' }))).restored, 3);
+    const entries = [];
+    for await (const { value, lease, expiresAtMs } of store.scan('app/'))
+      entries.push([text(value), lease, expiresAtMs]);
+    assert.equal(entries, new Array(3).fill(['good', undefined, undefined]));
+  }));
+
+test('restores the time to live and the lease that keys have lost, and writes nothing when run again', () =>
+  withStore(async (store) => {
+    const { id } = await store.leases.grant({ ttlMs: 60_000 });
+    await store.put('app/leased', '1', { lease: id });
+    const { revision } = await store.put('app/timed', '1', { ttlMs: 60_000 });
+    const before = (await store.getEntry('app/timed'))?.expiresAtMs ?? 0;
+    await store.put('app/leased', '1');
+    await store.put('app/timed', '1', { ttlMs: 600_000 });
+    const options = optionsFor(store, revision, { mode: 'exact' });
+    assert.is((await restorePrefix(options)).restored, 2);
+    assert.is((await store.getEntry('app/leased'))?.lease, id);
+    assert.ok(Math.abs(((await store.getEntry('app/timed'))?.expiresAtMs ?? 0) - before) < 100);
+    assert.is((await restorePrefix(options)).restored, 0);
+  }));
+
+test('deletes a rewritten key whose old lease has ended only in exact mode', () =>
+  withStore(async (store) => {
+    const { id } = await store.leases.grant({ ttlMs: 60_000 });
+    const { revision } = await store.put('app/lock', 'old holder', { lease: id });
+    await store.put('app/lock', 'for ever');
+    await store.leases.revoke(id);
+    assert.is((await prefixDifference(optionsFor(store, revision))).counts.outlived, 1);
+    await restorePrefix(optionsFor(store, revision, { mode: 'replace' }));
+    assert.is(text(await store.get('app/lock')), 'for ever');
+    assert.is((await restorePrefix(optionsFor(store, revision, { mode: 'exact' }))).deleted, 1);
+    assert.is(await store.get('app/lock'), undefined);
   }));
 
 test.run();

@@ -120,18 +120,21 @@ async function openPastKeys(
 }
 
 function countWrites({ counts }: PrefixDifference, mode: RestoreMode): number {
-  return counts.missing + (mode === 'missing' ? 0 : counts.changed) + (mode === 'exact' ? counts.added : 0);
+  const deletions = mode === 'exact' ? counts.added + counts.outlived : 0;
+  return counts.missing + (mode === 'missing' ? 0 : counts.changed) + deletions;
 }
 
 /** Formats the changes since the restore point, with the planned action for each kind. */
 function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode): string {
+  const deletion = mode === 'exact' ? 'are deleted' : 'stay; --exact deletes them';
   const labels: Readonly<Record<ChangeKind, readonly [string, string]>> = {
     missing: ['deleted since', 'come back'],
     changed: [
       'changed since',
-      mode === 'missing' ? 'stay; --replace gives them their old value' : 'get their old value',
+      mode === 'missing' ? 'stay; --replace gives them their old value' : 'get their old value and expiry',
     ],
-    added: ['new since', mode === 'exact' ? 'are deleted' : 'stay; --exact deletes them'],
+    added: ['new since', deletion],
+    outlived: ['rewritten since, and would have expired', deletion],
     ended: ['deleted since', 'do not come back: their lease is gone, or their time is over'],
     same: ['unchanged', ''],
   };
