@@ -266,7 +266,7 @@ async function createIdentity(options: ServerOptions, base: NetworkOptions): Pro
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
   const id = requireOwnId(founders);
   checkFounders(founders.members);
-  return initialMemberIdentity(id, founders.members, tree);
+  return initialMemberIdentity(ports.random, id, founders.members, tree);
 }
 
 /**

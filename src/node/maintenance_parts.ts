@@ -57,11 +57,11 @@ export function makeMaintenance(
   const { clock, timers } = ports;
   const shared = { ...wiring, engine, stateMachine, applier, waiters, raft, snapshots, clock, timers };
   const warn = (message: string, fields: Record<string, unknown>): void => logger.warn(message, fields);
-  const { log } = storage;
+  const { log, lineage } = storage;
   const { retainLogBytes: maxBytes } = config.backup;
   const hold = new ArchiveHold({ disk, path, clock, maxBytes, logBytes: () => log.sizeBytes(), warn });
   const { storeClock } = replication;
-  const logPages = new LogPages({ ...shared, storeClock, log, hold, clusterId: identity.clusterId });
+  const logPages = new LogPages({ ...shared, storeClock, log, lineage, hold, clusterId: identity.clusterId });
   const maintenance = new MaintenanceService({
     ...{ ...shared, hold, logPages },
     requestTimeoutMs,

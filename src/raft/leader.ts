@@ -40,7 +40,7 @@ export function becomeLeader(state: RaftState): void {
   state.termDurable = otherVotes;
   state.fastElectionTicks = 0;
   syncProgress(state);
-  state.termStartIndex = appendAsLeader(state, ENTRY_NOOP, NO_DATA);
+  state.termStartIndex = appendAsLeader(state, ENTRY_NOOP, state.options.termMark?.() ?? NO_DATA);
 }
 
 /**

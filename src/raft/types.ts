@@ -320,6 +320,8 @@ export interface RaftOptions {
   readonly snapshotChunkBytes: number;
   /** Uniform in [0, 1). */
   readonly random: () => number;
+  /** Returns the data of the no-op entry that opens a term. Defaults to none. */
+  readonly termMark?: (() => Uint8Array) | undefined;
 }
 
 export type ProposeResult =

@@ -434,7 +434,13 @@ export class World {
       trace: this.trace,
       random: this.random.fork(`machine ${id}`),
       create: async () =>
-        this.#joined.get(id) ?? initialMemberIdentity(id, this.#initialMembers, this.config.storage.tree),
+        this.#joined.get(id) ??
+        initialMemberIdentity(
+          this.random.fork('cluster id'),
+          id,
+          this.#initialMembers,
+          this.config.storage.tree,
+        ),
       streams: this.streams,
     });
     this.nodes.set(id, node);

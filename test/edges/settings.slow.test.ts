@@ -18,6 +18,7 @@ import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
+import { realPorts } from '../../src/real_ports.ts';
 import { crc32 } from '../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
@@ -317,7 +318,7 @@ async function identityBytes(): Promise<Uint8Array> {
     peerAddress: `10.0.0.${id}:1`,
     clientAddress: `10.0.0.${id}:2`,
   }));
-  await writeIdentity(disk, '/data', initialMemberIdentity(2, founders, 'tables'));
+  await writeIdentity(disk, '/data', initialMemberIdentity(realPorts().random, 2, founders, 'tables'));
   return new Uint8Array(await disk.readFile(FILE));
 }
 

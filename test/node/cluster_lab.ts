@@ -101,7 +101,8 @@ export class ClusterLab {
       rssBytes: () => 0,
       passwords: new ScryptPasswords({ logN: 2, onThisThread: true }),
       create: async () =>
-        this.#joined.get(id) ?? initialMemberIdentity(id, this.#initialMembers, this.config.storage.tree),
+        this.#joined.get(id) ??
+        initialMemberIdentity(ports.random, id, this.#initialMembers, this.config.storage.tree),
       transport: (identity) => this.network.transport(identity.nodeId),
       endpoints: [memberOf(id).clientAddress],
       batching: 'io',

@@ -17,6 +17,7 @@ import { test } from '../suite.ts';
 const FILE = 'node/epochs.json';
 const { random } = realPorts();
 const IDENTITY = initialMemberIdentity(
+  random,
   1,
   [1, 2, 3].map((id) => ({ id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` })),
   'tables',

@@ -4,11 +4,13 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
+import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
 const FILE = 'node/node.json';
 const IDENTITY = initialMemberIdentity(
+  realPorts().random,
   1,
   [1, 2, 3].map((id) => ({ id, peerAddress: `10.0.0.${id}:7401`, clientAddress: `10.0.0.${id}:7400` })),
   'tables',

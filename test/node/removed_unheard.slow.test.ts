@@ -42,7 +42,7 @@ function startNode(id: number, disk: MemoryDisk, members: readonly Member[]): Pr
     version: 'test',
     pid: id,
     rssBytes: () => 0,
-    create: async () => initialMemberIdentity(id, members, config.storage.tree),
+    create: async () => initialMemberIdentity(testPorts.random, id, members, config.storage.tree),
     transport: ({ clusterId }) => transportOf(id, clusterId, members),
     endpoints: [members[id - 1]!.clientAddress],
     batching: 'io',

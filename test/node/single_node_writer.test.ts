@@ -266,6 +266,7 @@ test('an entry whose reads must come from the disk is applied when they are ther
     captureState: () => new Uint8Array(0),
     onApplied: (index) => indexes.push(index),
     onConfiguration: () => undefined,
+    onTerm: () => undefined,
     onDamage: (error) => failures.push(error),
     onFailure: (error) => failures.push(error),
   });

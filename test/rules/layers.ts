@@ -136,6 +136,7 @@ export const LAYERS: readonly Layer[] = [
     mayImport: [...FOUNDATION, ...MESSAGES, 'src/raft/', 'src/kv/'],
     mayImportTypes: ['src/observability/tracing/', 'src/streams/byte_stream.ts'],
   },
+  { name: 'lineage schema', paths: ['src/wire/lineage_schema.ts'], mayImport: MESSAGES, packages: ['zod'] },
   {
     name: 'storage',
     paths: ['src/storage/'],

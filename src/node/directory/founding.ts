@@ -22,20 +22,20 @@ export function singleNodeIdentity(
 }
 
 /**
- * Creates the identity of one of several initial members. Each derives the same cluster ID from the same
- * member list.
+ * Creates the identity of an initial member. Several members derive the same cluster ID from their list. A
+ * sole founder draws one, so that after losing its disk it cannot pass for the member that it was.
  */
 export function initialMemberIdentity(
+  random: Random,
   nodeId: number,
   members: readonly Member[],
   tree: Identity['tree'],
 ): Identity {
   const sorted = members.toSorted((a, b) => a.id - b.id);
-  const digest = createHash('sha256')
-    .update(JSON.stringify(sorted.map((m) => [m.id, m.peerAddress])))
-    .digest();
+  const list = JSON.stringify(sorted.map((m) => [m.id, m.peerAddress]));
+  const seed = sorted.length === 1 ? random.bytes(8) : createHash('sha256').update(list).digest();
   return {
-    clusterId: clusterIdFrom(digest),
+    clusterId: clusterIdFrom(seed),
     nodeId,
     tree,
     configuration: foundingConfiguration(sorted),

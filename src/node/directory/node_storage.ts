@@ -4,6 +4,7 @@
  *     LOCK             held while the node runs
  *     node.json        the node's identity (identity.ts)
  *     release.json     the newest release that has opened the directory (last_release.ts)
+ *     lineage.json     the identity of the history (lineage_record.ts)
  *     log/             the Raft log (docs/formats/log.md)
  *     log.durable      the log's last known durable position (docs/formats/log.md)
  *     tree/            the LSM tree's files
@@ -21,6 +22,7 @@
 import type { Config } from '../../config.ts';
 import { isCorruptionError, KvError } from '../../errors.ts';
 import { StateMachine } from '../../kv/state_machine.ts';
+import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { Configuration } from '../../raft/types.ts';
 import type { AppliedState } from '../../record.ts';
@@ -48,6 +50,7 @@ import {
 import { releaseDiskReserve } from './disk_reserve.ts';
 import { type Identity, readIdentity, writeIdentity } from './identity.ts';
 import { recordRelease, withReleaseHint } from './last_release.ts';
+import { LineageRecord } from './lineage_record.ts';
 import { asStorageError } from './storage_error.ts';
 
 /** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */
@@ -59,6 +62,7 @@ export interface NodeStorage {
   readonly identity: Identity;
   /** Feature level of the release that created the directory (upgrade/features.ts). */
   readonly firstLevel: number;
+  readonly lineage: LineageRecord;
   readonly log: SegmentedLog;
   readonly engine: StorageEngine;
   readonly snapshots: SnapshotStore;
@@ -80,6 +84,7 @@ export interface OpenStorageOptions {
   readonly ports: Ports;
   /** Creates the identity for a new directory. Called with the directory lock held. */
   readonly create: () => Promise<Identity>;
+  readonly logger?: Logger | undefined;
   readonly shared?: SharedReads | undefined;
 }
 
@@ -119,7 +124,7 @@ async function openLocked(
   options: OpenStorageOptions,
   opened: { close(): Promise<void> }[],
 ): Promise<NodeStorage> {
-  const { disk, path, config, ports } = options;
+  const { disk, path, config, ports, logger } = options;
   await refuseInterruptedRecovery(disk, path);
   await refuseInterruptedRestore(disk, path);
   let identity = await readIdentity(disk, path);
@@ -165,8 +170,12 @@ async function openLocked(
   const { known, lost } = await startupState(context, engine.durable, damage);
   if (known.state !== undefined) stateMachine.restore(known.state.kv);
   await alignLog(log, known);
+  const { clusterId } = identity;
+  const lineage = await LineageRecord.open({ disk, path, clusterId, log, clock: ports.clock, logger });
+  opened.push(lineage);
   return {
     identity,
+    lineage,
     // A directory that is still empty after an interrupted initialization also counts as new.
     firstLevel: await recordRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0)),
     log,

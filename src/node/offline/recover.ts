@@ -25,6 +25,7 @@ import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { linkTree } from '../../storage/tables/linked_tree.ts';
 import { recoveredIdentity } from '../directory/founding.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
+import { beginLineage, LINEAGE_FILE, parentAt, readLineageFile } from '../directory/lineage_record.ts';
 import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';
 import { createLogAt } from './begin_log.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
@@ -103,6 +104,9 @@ async function buildRecoveredFiles(options: RecoverOptions, survivor: Survivor):
     const self = member ?? { id: identity.nodeId, ...PLACEHOLDER_ADDRESSES };
     const lastId = Math.max(configuration.lastId, self.id);
     const newIdentity = recoveredIdentity(ports.random, self, lastId);
+    const { clusterId } = identity;
+    const { lineage } = await readLineageFile(disk, path, clusterId);
+    const parent = parentAt({ clusterId, lineage }, store);
     const start = await store.finish(newIdentity.configuration, term, (state) =>
       withRaisedRevision(state, bumpRevision),
     );
@@ -111,6 +115,7 @@ async function buildRecoveredFiles(options: RecoverOptions, survivor: Survivor):
     await removeFile(disk, markPath(log));
     await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
     await disk.syncDirectory(path);
+    await beginLineage(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity.clusterId, parent);
     await writeIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity);
   } finally {
     await store.close();
@@ -140,6 +145,10 @@ async function swapInRecoveredFiles(disk: Disk, path: string): Promise<RecoverRe
       await move(markPath(name), markPath(`${name}.${suffix}`));
       await move(name, `${name}.${suffix}`);
       await move(`${name}.recovered`, name);
+    }
+    if (await disk.exists(`${path}/${RECOVERY_DIRECTORY}/${LINEAGE_FILE}`)) {
+      await move(LINEAGE_FILE, `${LINEAGE_FILE}.${suffix}`);
+      await move(`${RECOVERY_DIRECTORY}/${LINEAGE_FILE}`, LINEAGE_FILE);
     }
     await writeIdentity(disk, path, recovered);
   }

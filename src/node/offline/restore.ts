@@ -21,11 +21,12 @@ import type { Member } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
 import { openPortable } from '../../storage/snapshot/trailer.ts';
+import type { LineageParent } from '../../wire/messages/lineage.ts';
 import { restoredIdentity } from '../directory/founding.ts';
+import { beginLineage, type ParentHistory, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { buildDirectoryAtomically } from './new_directory.ts';
-import type { LogStart } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
 
 export interface NewDirectoryOptions {
@@ -38,6 +39,8 @@ export interface NewDirectoryOptions {
   readonly nodeId: number;
   readonly members: readonly Member[];
   readonly bumpRevision: number;
+  /** The history that is restored, if the source names it. */
+  readonly parent?: ParentHistory | undefined;
 }
 
 export interface RestoreOptions extends NewDirectoryOptions {
@@ -76,8 +79,10 @@ async function buildDataDirectory(
 ): Promise<RestoreResult> {
   const { disk, ports, config, nodeId, members, bumpRevision } = options;
   const { index, term, state } = reader.applied;
-  const kv = withRaisedRevision(decodeNodeState(state).kv, bumpRevision);
-  const seed = clusterIdSeed(options, { index, term, revision: kv.revision });
+  const saved = decodeNodeState(state).kv;
+  const kv = withRaisedRevision(saved, bumpRevision);
+  const parent = parentAt(options.parent, { index, term, revision: saved.revision });
+  const seed = clusterIdSeed(options, parent);
   const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
   const { configuration, clusterId } = identity;
   const storage = await openStorage({ disk, path, config, ports, create: async () => identity });
@@ -90,19 +95,20 @@ async function buildDataDirectory(
   } finally {
     await storage.close();
   }
+  await beginLineage(disk, path, clusterId, parent);
   return { clusterId, revision: kv.revision, records: reader.recordCount };
 }
 
 /**
  * Returns the seed of the new cluster id. It is deterministic, so that founding members agree without
- * communicating. A single-node cluster uses a random seed.
+ * communicating, and founders that restored different states do not. A single node draws its seed.
  */
 export function clusterIdSeed(
-  { members, ports }: Pick<NewDirectoryOptions, 'members' | 'ports'>,
-  { index, term, revision }: LogStart,
+  { members, ports, bumpRevision }: NewDirectoryOptions,
+  { clusterId, index, term, revision }: LineageParent,
 ): Uint8Array {
   if (members.length === 1) return ports.random.bytes(8);
   return createHash('sha256')
-    .update(JSON.stringify([members, index, term, revision]))
+    .update(JSON.stringify([members, clusterId, index, term, revision, bumpRevision]))
     .digest();
 }

@@ -5,6 +5,7 @@
 
 import { restoredIdentity } from '../directory/founding.ts';
 import { writeIdentity } from '../directory/identity.ts';
+import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { createLogAt } from './begin_log.ts';
 import { buildDirectoryAtomically } from './new_directory.ts';
 import { openAtPointInTime, type PointInTimeSource } from './past_store.ts';
@@ -33,7 +34,8 @@ export function restoreToPointInTime(
     const store = await openAtPointInTime({ disk, path: `${tempPath}/tree`, ports, config }, past);
     try {
       const { index, term, revision: pastRevision, timeMs: pastTimeMs } = store;
-      const seed = clusterIdSeed(options, { index, term, revision: pastRevision });
+      const parent = parentAt(options.parent, { index, term, revision: pastRevision });
+      const seed = clusterIdSeed(options, parent);
       const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
       const start = await store.finish(identity.configuration, term, (state) =>
         withRaisedRevision(state, bumpRevision),
@@ -43,6 +45,7 @@ export function restoreToPointInTime(
         start.index,
         start.term,
       );
+      await beginLineage(disk, tempPath, identity.clusterId, parent);
       await writeIdentity(disk, tempPath, identity);
       return { clusterId: identity.clusterId, revision: start.revision, pastRevision, pastTimeMs };
     } finally {

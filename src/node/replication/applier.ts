@@ -16,7 +16,13 @@ import type { StateMachine } from '../../kv/state_machine.ts';
 import { exponentialBounds, Histogram } from '../../observability/metrics/instruments.ts';
 import type { Clock, Timers } from '../../ports.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
-import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } from '../../raft/types.ts';
+import {
+  type Configuration,
+  ENTRY_COMMAND,
+  ENTRY_CONFIGURATION,
+  ENTRY_NOOP,
+  type Entry,
+} from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
@@ -42,6 +48,8 @@ export interface ApplierOptions {
   /** Called with the new applied index after each batch of entries. */
   readonly onApplied: (index: number) => void;
   readonly onConfiguration: (configuration: Configuration, before: Configuration) => void;
+  /** Called with the no-op entry that opens a term, before the applied index advances to it. */
+  readonly onTerm: (entry: Entry) => void;
   readonly onFailure: (error: unknown) => void;
   /** Called when the applier pauses on corrupt data. Call `resume` with a snapshot's position to continue. */
   readonly onDamage: (error: unknown) => void;
@@ -298,6 +306,7 @@ export class Applier {
     const results: CommandResult[] | undefined = expected ? [] : undefined;
     if (entry.kind === ENTRY_COMMAND) this.#applyCommands(entry, results);
     else if (entry.kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(entry.data);
+    else if (entry.kind === ENTRY_NOOP) this.#options.onTerm(entry);
     this.#advanceTo(entry);
     if (results !== undefined) proposals.resolveApplied(entry.index, results);
     if (entry.kind === ENTRY_CONFIGURATION) onConfiguration(this.#configuration, before);

@@ -10,6 +10,7 @@ import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
 import type { Tracer } from '../../observability/tracing/tracer.ts';
 import { Raft } from '../../raft/raft.ts';
 import type { Configuration } from '../../raft/types.ts';
+import { MARK_BYTES } from '../../wire/messages/lineage.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import { Health } from '../health.ts';
 import type { NodeOptions } from '../node_options.ts';
@@ -101,6 +102,7 @@ export class ReplicationParts {
       maxUncommittedBytes: config.raft.maxUncommittedBytes,
       snapshotChunkBytes: config.raft.snapshotChunkBytes,
       random: () => ports.random.next(),
+      termMark: () => ports.random.bytes(MARK_BYTES),
     });
     this.health = new Health({
       ...options,
@@ -138,6 +140,7 @@ export class ReplicationParts {
         this.waiters.check();
       },
       onConfiguration: hooks.configurationApplied,
+      onTerm: (entry) => storage.lineage.beginTerm(entry, this.applier),
       onFailure: fail,
       onDamage: (error) => hooks.onDamage(error, true),
     });

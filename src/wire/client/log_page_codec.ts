@@ -4,13 +4,15 @@
  *
  *     request := from:varint archived:varint maxBytes:varint waitMs:varint reader:string
  *     page    := clusterId:u64 node:varint members:varint firstIndex:varint previousTerm:varint
- *                appliedIndex:varint revision:varint timeMs:varint count:varint entry*
+ *                appliedIndex:varint revision:varint timeMs:varint count:varint entry* [lineage]
  *     entry   := term:varint kind:u8 data:byteString
  *
  * Entry indexes are consecutive, starting at `from`. Decoders throw KvError PROTOCOL on malformed input.
  */
 import { ENTRY_CONFIGURATION, type Entry, type EntryKind } from '../../raft/types.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
+import type { Lineage } from '../messages/lineage.ts';
+import { readLineage, writeLineage } from './lineage_codec.ts';
 
 const MIN_ENTRY_BYTES = 3;
 
@@ -48,6 +50,8 @@ export interface LogPage {
   /** Store time up to which the cluster had no entry at or after `from`. 0 if such an entry exists. */
   readonly timeMs: number;
   readonly entries: readonly Entry[];
+  /** The responding node's lineage. Release 0.2.0 sends none. */
+  readonly lineage?: Lineage | undefined;
 }
 
 export const MAX_READER_LENGTH = 64;
@@ -72,6 +76,7 @@ export function writeLogPage(writer: ByteWriter, page: LogPage): void {
   writer.varint(page.previousTerm).varint(page.appliedIndex).varint(page.revision).varint(page.timeMs);
   writer.varint(page.entries.length);
   for (const { term, kind, data } of page.entries) writer.varint(term).u8(kind).byteString(data);
+  if (page.lineage !== undefined) writeLineage(writer, page.lineage);
 }
 
 /**
@@ -97,5 +102,5 @@ export function readLogPage(reader: ByteReader, from: number): LogPage {
     if (kind > ENTRY_CONFIGURATION) throw malformed(`no entry has the kind ${kind}`);
     entries.push({ index, term, kind: kind as EntryKind, data: reader.byteString() });
   }
-  return { ...head, entries };
+  return { ...head, entries, ...(reader.remaining > 0 && { lineage: readLineage(reader) }) };
 }

@@ -6,6 +6,7 @@ import type { RaftCore, RaftLog } from '../../../raft/types.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { type LogPage, type LogPageRequest, MAX_READER_LENGTH } from '../../../wire/client/log_page_codec.ts';
 import type { ArchiveHold } from '../../background/archive_hold.ts';
+import type { LineageRecord } from '../../directory/lineage_record.ts';
 import type { Applier } from '../../replication/applier.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { Waiters } from '../../waiters.ts';
@@ -16,6 +17,7 @@ const MAX_WAIT_MS = 30_000;
 
 export interface LogPagesOptions {
   readonly clusterId: string;
+  readonly lineage: LineageRecord;
   readonly log: RaftLog;
   readonly raft: RaftCore;
   readonly applier: Applier;
@@ -77,7 +79,7 @@ export class LogPages {
 
   /** Builds a page synchronously, so that no apply or log truncation can interleave. */
   #read({ from, maxBytes }: LogPageRequest, timeMs: number): LogPage {
-    const { clusterId, log, raft, applier, stateMachine } = this.#options;
+    const { clusterId, lineage, log, raft, applier, stateMachine } = this.#options;
     const { appliedIndex } = applier;
     const firstIndex = log.firstIndex();
     const hasEntries = from >= firstIndex && from <= appliedIndex;
@@ -95,6 +97,7 @@ export class LogPages {
       revision: last === appliedIndex ? stateMachine.revision : 0,
       timeMs: appliedIndex < from ? timeMs : 0,
       entries,
+      lineage: lineage.at(applier),
     };
   }
 }

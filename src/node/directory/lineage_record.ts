@@ -1,0 +1,207 @@
+/**
+ * Keeps this node's lineage (wire/messages/lineage.ts) in `lineage.json` (docs/formats/lineage.md), so that
+ * the marks of its terms outlive log compaction.
+ *
+ * Invariants:
+ * - The file is evidence, not data. If it is missing, damaged or stale, the node starts and knows less.
+ * - What the log contradicts or no longer reaches is dropped at startup.
+ * - Writes run in the background and never delay applying.
+ */
+import * as z from 'zod';
+import { messageOf } from '../../errors.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Clock } from '../../ports.ts';
+import type { Entry, RaftLog } from '../../raft/types.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { lineageSchema } from '../../wire/lineage_schema.ts';
+import {
+  EMPTY_LINEAGE,
+  findFork,
+  type Lineage,
+  type LineageParent,
+  lineageUpTo,
+  MARK_BYTES,
+  mergeLineages,
+} from '../../wire/messages/lineage.ts';
+import { checksumOf, checksumSchema, writeChecksummedJson } from './checksummed_json.ts';
+
+const FORMAT_VERSION = 1;
+export const LINEAGE_FILE = 'lineage.json';
+
+const checksummedSchema = z.looseObject({ checksum: checksumSchema });
+const documentSchema = z.object({
+  formatVersion: z.literal(FORMAT_VERSION),
+  clusterId: z.string(),
+  bootstrappedMs: z.number(),
+  lineage: lineageSchema,
+});
+
+export interface StoredLineage {
+  readonly lineage: Lineage;
+  /** The wall-clock time at which this node applied the first entry of an empty cluster, or 0. */
+  readonly bootstrappedMs: number;
+  /** Why the file could not be used, if it exists. */
+  readonly problem?: string;
+}
+const NOTHING_STORED: StoredLineage = { lineage: EMPTY_LINEAGE, bootstrappedMs: 0 };
+
+/** The position of the last applied entry. */
+export interface AppliedPosition {
+  readonly appliedIndex: number;
+  readonly appliedTerm: number;
+}
+
+/** Reads the lineage of a data directory. It is empty if the file is missing or unusable. */
+export async function readLineageFile(disk: Disk, path: string, clusterId: string): Promise<StoredLineage> {
+  const file = `${path}/${LINEAGE_FILE}`;
+  if (!(await disk.exists(file))) return NOTHING_STORED;
+  try {
+    const text = new TextDecoder().decode(await disk.readFile(file));
+    const { checksum, ...document } = checksummedSchema.parse(JSON.parse(text));
+    if (checksum !== checksumOf(document)) throw new Error('checksum mismatch');
+    const stored = documentSchema.parse(document);
+    // `recover` of an earlier release leaves the old cluster's file in place.
+    return stored.clusterId === clusterId ? stored : NOTHING_STORED;
+  } catch (error) {
+    return { ...NOTHING_STORED, problem: messageOf(error) };
+  }
+}
+
+/** The history that a restore or a recovery copies. */
+export interface ParentHistory {
+  readonly clusterId: string;
+  readonly lineage: Lineage;
+}
+
+/** Names the point at which a new history leaves `history`, which is unknown for a snapshot file. */
+export function parentAt(
+  history: ParentHistory | undefined,
+  { index, term, revision }: Pick<LineageParent, 'index' | 'term' | 'revision'>,
+): LineageParent {
+  const mark = history?.lineage.terms.find((span) => span.term === term)?.mark ?? '';
+  return { clusterId: history?.clusterId ?? '', index, term, mark, revision };
+}
+
+/** Begins the lineage of a restored or recovered cluster. @throws DiskError */
+export function beginLineage(
+  disk: Disk,
+  path: string,
+  clusterId: string,
+  parent: LineageParent,
+): Promise<void> {
+  return writeLineageFile(disk, path, clusterId, { lineage: { parent, terms: [] }, bootstrappedMs: 0 });
+}
+
+function writeLineageFile(
+  disk: Disk,
+  path: string,
+  clusterId: string,
+  { lineage, bootstrappedMs }: StoredLineage,
+): Promise<void> {
+  const document = { formatVersion: FORMAT_VERSION, clusterId, bootstrappedMs, lineage };
+  return writeChecksummedJson(disk, path, LINEAGE_FILE, document);
+}
+
+/** Returns the mark that the no-op entry of a term carries, or an empty string. */
+function markOf({ data }: Entry): string {
+  return data.length === MARK_BYTES ? Buffer.from(data).toString('hex') : '';
+}
+
+export interface LineageRecordOptions {
+  readonly disk: Disk;
+  readonly path: string;
+  readonly clusterId: string;
+  readonly log: RaftLog;
+  readonly clock: Clock;
+  readonly logger: Logger | undefined;
+}
+
+export class LineageRecord {
+  readonly #options: LineageRecordOptions;
+  #lineage: Lineage;
+  #bootstrappedMs: number;
+  #saving: Promise<void> = Promise.resolve();
+  #isSaveQueued = false;
+  #closed = false;
+
+  private constructor(options: LineageRecordOptions, { lineage, bootstrappedMs }: StoredLineage) {
+    const { log } = options;
+    this.#options = options;
+    this.#bootstrappedMs = bootstrappedMs;
+    const reached = lineageUpTo(lineage, log.lastIndex());
+    const terms = reached.terms.filter(({ term, first, last }) =>
+      [first, last].every((index) => (log.term(index) ?? term) === term),
+    );
+    this.#lineage = { ...reached, terms };
+  }
+
+  static async open(options: LineageRecordOptions): Promise<LineageRecord> {
+    const { disk, path, clusterId, logger } = options;
+    const stored = await readLineageFile(disk, path, clusterId);
+    if (stored.problem !== undefined)
+      logger?.warn(`${path}/${LINEAGE_FILE} is unreadable and will be rewritten`, {
+        problem: stored.problem,
+      });
+    return new LineageRecord(options, stored);
+  }
+
+  get bootstrappedMs(): number {
+    return this.#bootstrappedMs;
+  }
+
+  /** Returns the lineage, extended to the last applied entry. */
+  at({ appliedIndex, appliedTerm }: AppliedPosition): Lineage {
+    if (appliedIndex === 0) return this.#lineage;
+    const applied = { terms: [{ term: appliedTerm, mark: '', first: appliedIndex, last: appliedIndex }] };
+    return this.#extendedBy(applied);
+  }
+
+  /**
+   * Records the no-op entry that opens a term.
+   * @param before the position of the entry that precedes it
+   */
+  beginTerm(entry: Entry, before: AppliedPosition): void {
+    const { index, term } = entry;
+    const mark = markOf(entry);
+    // A replay applies entries that are already recorded.
+    if (this.#lineage.terms.some((span) => span.term === term && span.mark === mark)) return;
+    if (index === 1 && mark !== '') this.#bootstrappedMs = this.#options.clock.wallMs();
+    this.#lineage = this.at(before);
+    this.#lineage = this.#extendedBy({ terms: [{ term, mark, first: index, last: index }] });
+    this.#save();
+  }
+
+  /** Learns from the leader the terms that this node received in a snapshot, or never recorded. */
+  adopt(leaders: Lineage, position: AppliedPosition): void {
+    const known = this.at(position);
+    const merged = mergeLineages(known, lineageUpTo(leaders, position.appliedIndex));
+    if (JSON.stringify(merged) === JSON.stringify(known)) return;
+    this.#lineage = merged;
+    this.#save();
+  }
+
+  /** Stops writing. Resolves when the writes that were requested before have finished. */
+  close(): Promise<void> {
+    this.#closed = true;
+    return this.#saving;
+  }
+
+  /** Applied entries are authoritative: recorded terms that contradict them are dropped. */
+  #extendedBy(applied: Lineage): Lineage {
+    const terms = this.#lineage.terms.filter((span) => findFork({ terms: [span] }, applied) === undefined);
+    return mergeLineages({ ...this.#lineage, terms }, applied);
+  }
+
+  #save(): void {
+    if (this.#closed || this.#isSaveQueued) return;
+    const { disk, path, clusterId, logger } = this.#options;
+    this.#isSaveQueued = true;
+    this.#saving = this.#saving
+      .then(() => {
+        this.#isSaveQueued = false;
+        const stored = { lineage: this.#lineage, bootstrappedMs: this.#bootstrappedMs };
+        return writeLineageFile(disk, path, clusterId, stored);
+      })
+      .catch((error) => logger?.warn(`could not write ${LINEAGE_FILE}; the next term retries`, { error }));
+  }
+}
