@@ -11,7 +11,7 @@ export function readSecretFile(path: string): string {
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { file: path } });
   }
-  const secret = text.replace(/\r?\n$/, '');
+  const secret = text.replace(/\n$/, '');
   if (secret === '') throw new KvError('CONFIG_INVALID', `${path} is empty`, { details: { file: path } });
   return secret;
 }

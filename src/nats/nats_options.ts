@@ -101,7 +101,7 @@ function explicitCredentials(options: NatsOptions): ServerCredentials | undefine
 
 function readTextFile(path: string): string {
   try {
-    return decodeTextFile(readFileSync(path)).replaceAll('\r\n', '\n');
+    return decodeTextFile(readFileSync(path));
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause });
   }

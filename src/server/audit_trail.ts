@@ -2,6 +2,7 @@
  * Wires the audit log and its middleware into a server. Without a configured directory, auditing is off and
  * has no overhead.
  */
+
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { AuditLog } from '../audit/audit_log.ts';
@@ -11,6 +12,7 @@ import { HeadSigner } from '../audit/head_keys.ts';
 import { withRecordedWatches } from '../audit/recorded_watches.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
+import { decodeTextFile } from '../foundation/text_file.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { MemberReplaced } from '../node/background/member_replacement.ts';
 import type { Logger } from '../observability/logger.ts';
@@ -101,7 +103,7 @@ function loadSigner(file: string | undefined): HeadSigner | undefined {
   if (file === undefined) return undefined;
   checkPrivateFile(file);
   try {
-    return new HeadSigner(readFileSync(file), file);
+    return new HeadSigner(decodeTextFile(readFileSync(file)), file);
   } catch (error) {
     if (error instanceof KvError) throw error;
     throw new KvError('CONFIG_INVALID', `audit.signKeyFile can't be read: ${messageOf(error)}`);

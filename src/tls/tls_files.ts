@@ -81,7 +81,7 @@ const pemOf = (certificates: readonly X509Certificate[]): string =>
 function readCertificates(path: string): X509Certificate[] {
   const bytes = readTlsFile(path);
   if (bytes[0] === DER_SEQUENCE) return [parseCertificate(path, bytes)];
-  const blocks = pemBlocks(textOf(bytes)).filter(({ label }) => label === 'CERTIFICATE');
+  const blocks = pemBlocks(decodeTextFile(bytes)).filter(({ label }) => label === 'CERTIFICATE');
   if (blocks.length === 0) throw fileError(path, 'holds no certificate');
   return blocks.map(({ der }) => parseCertificate(path, der));
 }
@@ -96,7 +96,7 @@ function parseCertificate(path: string, certificate: string | Buffer): X509Certi
 
 function readPrivateKey(path: string): KeyObject {
   checkPrivateFile(path);
-  const text = textOf(readTlsFile(path));
+  const text = decodeTextFile(readTlsFile(path));
   if (/ENCRYPTED/.test(text))
     throw fileError(
       path,
@@ -113,12 +113,10 @@ function readPrivateKey(path: string): KeyObject {
 }
 
 function readRevocationLists(path: string): string[] {
-  const blocks = pemBlocks(textOf(readTlsFile(path))).filter(({ label }) => label === 'X509 CRL');
+  const blocks = pemBlocks(decodeTextFile(readTlsFile(path))).filter(({ label }) => label === 'X509 CRL');
   if (blocks.length === 0) throw fileError(path, 'holds no revocation list in PEM');
   return blocks.map(({ pem }) => pem);
 }
-
-const textOf = (bytes: Buffer): string => decodeTextFile(bytes).replaceAll('\r', '');
 
 function readTlsFile(path: string): Buffer {
   try {

@@ -120,7 +120,7 @@ function readText(path: string): string | undefined {
 function sectionOf(text: string | undefined, titles: readonly string[]): Settings {
   const settings = new Map<string, string>();
   let inSection = false;
-  for (const line of (text ?? '').split(/\r?\n/)) {
+  for (const line of (text ?? '').split('\n')) {
     const title = /^\s*\[\s*(.*?)\s*\]/.exec(line)?.[1];
     if (title !== undefined) inSection = titles.includes(title.replace(/\s+/g, ' '));
     // Indented lines belong to the setting before them.

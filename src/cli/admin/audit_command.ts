@@ -4,12 +4,14 @@
  *
  * `verify` exits with 0 if the log is intact, 1 if it is not, and 2 if it is unreadable.
  */
+
 import { readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { ChainedRecord } from '../../audit/chain.ts';
 import type { RecordPosition, VerifyResult } from '../../audit/verify_log.ts';
 import { KvError, messageOf } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { fail, print, printJson } from '../terminal/output.ts';
@@ -121,9 +123,9 @@ async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResu
   return verifyLog(new NodeDisk(), directory, { keys, heads: flags.head.map(parseHead) });
 }
 
-function readKey(file: string): Buffer {
+function readKey(file: string): string {
   try {
-    return readFileSync(file);
+    return decodeTextFile(readFileSync(file));
   } catch (error) {
     throw new KvError('INVALID_ARGUMENT', `--key can't be read: ${messageOf(error)}`);
   }

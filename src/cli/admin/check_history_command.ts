@@ -4,9 +4,11 @@
  * Exits with 0 if it is, 1 if it is not, and 2 if the search hit its limits or the file is unreadable. A
  * violation is drawn in an HTML file next to the input, or at the `--html` path.
  */
+
 import { closeSync, fstatSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { isError, KvError, messageOf } from '../../errors.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { CheckResult } from '../../history/check_result.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
@@ -96,7 +98,7 @@ function readText(file: string): string {
     const { size } = fstatSync(descriptor);
     if (size > MAX_FILE_BYTES)
       throw new KvError('INVALID_ARGUMENT', `is ${size} bytes long, allowed: ${MAX_FILE_BYTES}`);
-    return readFileSync(descriptor, 'utf8');
+    return decodeTextFile(readFileSync(descriptor));
   } finally {
     if (descriptor !== STANDARD_INPUT) closeSync(descriptor);
   }

@@ -20,6 +20,8 @@ import { isObject } from '../../foundation/is_object.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { SettingsSource } from './settings_source.ts';
 
+const SAVE_AS_UTF8 = 'save the file as UTF-8';
+
 interface ParsedConfig {
   readonly value: unknown;
   /** Returns the 1-based line of a setting, or undefined if it is absent. */
@@ -34,8 +36,16 @@ export function readConfigFile(path: string): SettingsSource {
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause });
   }
+  if (text.includes('\0')) throw configError(path, undefined, `contains NUL characters: ${SAVE_AS_UTF8}`);
   const { value, lineOf } = parseConfigText(path, text);
   if (!isObject(value)) throw configError(path, undefined, 'holds no object with settings');
+  // A comment may be in any encoding, but a garbled path or name would be taken for a different one.
+  for (const [section, settings] of Object.entries(value)) {
+    for (const [name, given] of Object.entries(isObject(settings) ? settings : {})) {
+      if (![given].flat().some((one) => typeof one === 'string' && one.includes('\ufffd'))) continue;
+      throw configError(path, lineOf([section, name]), `${section}.${name} is not UTF-8: ${SAVE_AS_UTF8}`);
+    }
+  }
   return { settings: value, locationOf: (setting) => formatLocation(path, lineOf(setting)) };
 }
 

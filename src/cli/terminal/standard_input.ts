@@ -1,4 +1,5 @@
 /** Reads a command's standard input. */
+import { decodeTextFile } from '../../foundation/text_file.ts';
 
 export async function standardInput(): Promise<Buffer> {
   const chunks: Buffer[] = [];
@@ -7,6 +8,6 @@ export async function standardInput(): Promise<Buffer> {
 }
 
 export async function firstLineOfInput(): Promise<string> {
-  const [line = ''] = (await standardInput()).toString().split('\n');
-  return line.replace(/\r$/, '');
+  const [line = ''] = decodeTextFile(await standardInput()).split('\n');
+  return line;
 }

@@ -54,7 +54,7 @@ export function parseHmacSecret(path: string, bytes: Buffer, method: string): Ui
   return new Uint8Array(bytes);
 }
 
-const blocksOf = (bytes: Buffer): PemBlock[] => pemBlocks(decodeTextFile(bytes).replaceAll('\r', ''));
+const blocksOf = (bytes: Buffer): PemBlock[] => pemBlocks(decodeTextFile(bytes));
 
 function parseKey(path: string, parse: () => KeyObject): KeyObject {
   try {

@@ -2,6 +2,7 @@
  * Tests hand-written configuration files. Each must parse like a clean file or fail with the line number and
  * the cause.
  */
+
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,6 +11,7 @@ import { readConfigFile } from '../../../src/cli/config/config_file.ts';
 import { effectiveSettings } from '../../../src/cli/config/effective_settings.ts';
 import type { ConfigInput } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
+import { readSecretFile } from '../../../src/foundation/secret_file.ts';
 import { test } from '../../suite.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'kvorum-config-'));
@@ -59,7 +61,34 @@ test('YAML', () => {
   assert.equal(read('node:\n  # logLevel: warn\nserver:\n', 'empty.yaml'), { node: {}, server: {} });
 });
 
-const INVALID_CASES: readonly [content: string, says: RegExp, name?: string][] = [
+test('reads the same settings in every encoding and with every line end', () => {
+  for (const [name, text] of Object.entries({ 'kvorum.yaml': YAML, 'kvorum.json': HANDWRITTEN_JSON })) {
+    for (const lineEnd of ['\n', '\r\n', '\r', '\r\r\n']) {
+      for (const mark of ['', '\ufeff']) {
+        const saved = mark + text.replaceAll('\n', lineEnd);
+        const utf16 = Buffer.from(saved, 'utf16le');
+        for (const content of [saved, utf16, Buffer.from(utf16).swap16()])
+          assert.equal(read(content, name), CLEAN, `${name} ${JSON.stringify([mark, lineEnd])}`);
+      }
+    }
+  }
+  assert.equal(read(Buffer.from(`# größer\n${YAML}`, 'latin1'), 'comment.yaml'), CLEAN);
+});
+
+test('reads a secret without the line end when that is a lone CR', () => {
+  const path = join(directory, 'password');
+  writeFileSync(path, 'secret\r');
+  assert.is(readSecretFile(path), 'secret');
+});
+
+const INVALID_CASES: readonly [content: string | Uint8Array, says: RegExp, name?: string][] = [
+  ['{\r  "node": {},\r  "node": {}\r}', /line 3: has "node" twice/],
+  [
+    Buffer.from('audit:\n  directory: /données\n', 'latin1'),
+    /line 2: audit.directory is not UTF-8/,
+    'a.yaml',
+  ],
+  [Buffer.from([...'# node:\n'].join('\0\0\0').concat('\0\0\0')), /NUL characters: save/, 'utf32.yaml'],
   ['', /line 1: .*(empty|ValueExpected)/],
   ['{\n  "node": {\n}', /line 3: is not JSON: CloseBraceExpected/],
   ['[1]', /holds no object/],
