@@ -72,6 +72,8 @@ export interface KvState {
 type DeduplicatedCommand = WriteCommand | TxnCommand | LeaseGrantCommand | LeaseRevokeCommand;
 
 export class StateMachine {
+  /** Called after a command has compacted the history. */
+  onCompacted: (() => void) | undefined;
   /** Exposed so that watches.ts can register its event listener. */
   readonly writer: KeyWriter;
   readonly auth: AuthTable;
@@ -332,6 +334,7 @@ export class StateMachine {
     this.compactedAt = revision;
     this.times.prune(revision);
     this.quotas.onCompacted(revision, current);
+    this.onCompacted?.();
     this.engine.compact(revision);
     return { type: 'done', revision: current };
   }

@@ -202,7 +202,7 @@ test('a watch tells every revision once, and goes on where a browser was cut off
     let text = '';
     for await (const part of response.body!.pipeThrough(new TextDecoderStream())) {
       text += part;
-      if ((text.match(/^id: /gm) ?? []).length >= messages) break;
+      if ((text.match(/^data: .*\n/gm) ?? []).length >= messages) break;
     }
     stop.abort();
     return [...text.matchAll(/^id: (\d+)\ndata: (.*)$/gm)].map(([, id, data]) => [

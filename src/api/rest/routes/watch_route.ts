@@ -3,7 +3,9 @@
  *
  * Invariants:
  * - Each message holds one revision and uses it as its id, so a browser that reconnects with `Last-Event-ID`
- *   sees no gaps or duplicates.
+ *   sees no gaps or duplicates. It discards a message that was cut off.
+ * - The first block and progress notifications have an id but no data. A browser records the id and fires no
+ *   event.
  * - A client that stops reading pauses the watch instead of growing the node's memory.
  */
 import * as z from 'zod';
@@ -71,6 +73,7 @@ async function sendChanges({
   };
   answer.onAborted(finish);
   answer.onGoingAway(() => {
+    if (!closed) handle?.progress();
     if (!closed) stream?.end();
     finish();
   });
@@ -80,13 +83,13 @@ async function sendChanges({
     {
       deliver: (batch) => {
         if (closed) return false;
-        stream ??= beginEventStream(answer);
+        stream ??= beginEventStream(answer, batch.events[0]?.record.modRevision ?? batch.revision + 1);
         stream.chunk(formatEvents(batch));
         return stream.hasRoom;
       },
       end: (error) => {
         if (closed) return;
-        stream ??= beginEventStream(answer);
+        stream ??= beginEventStream(answer, fromRevision);
         stream.chunk(`event: error\ndata: ${JSON.stringify(problemOf(error).body)}\n\n`);
         stream.end();
         finish();
@@ -95,15 +98,15 @@ async function sendChanges({
     options,
   );
   if (closed) handle.cancel();
-  // Confirm to the client that the watch is active, and from which revision.
-  else {
-    stream ??= beginEventStream(answer);
-    stream.chunk(`: from revision ${handle.fromRevision}\n\n`);
-  }
+  else stream ??= beginEventStream(answer, handle.fromRevision);
 }
 
-const beginEventStream = (answer: HttpResponse): HttpBodyStream =>
-  answer.begin(200, STREAM_TYPE, { 'cache-control': 'no-store' });
+/** Confirms to the client that the watch is active, and from which revision. 0 means unknown. */
+function beginEventStream(answer: HttpResponse, fromRevision: number): HttpBodyStream {
+  const stream = answer.begin(200, STREAM_TYPE, { 'cache-control': 'no-store' });
+  if (fromRevision > 0) stream.chunk(`: from revision ${fromRevision}\nid: ${fromRevision - 1}\n\n`);
+  return stream;
+}
 
 /**
  * Returns the revision to resume from after `Last-Event-ID`, or undefined if the header is empty.
@@ -118,7 +121,7 @@ function revisionAfter(last: string): number | undefined {
 }
 
 function formatEvents(batch: WatchBatch): string {
-  if (batch.events.length === 0) return `: revision ${batch.revision}\n\n`;
+  if (batch.events.length === 0) return `: revision ${batch.revision}\nid: ${batch.revision}\n\n`;
   return splitByRevision(batch)
     .map(({ revision, events }) => {
       const data = JSON.stringify({ revision, events: events.map(eventJson) });

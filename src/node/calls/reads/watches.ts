@@ -50,6 +50,8 @@ export class Watches {
   #closed = false;
   /** Number of snapshot restores so far. */
   #restores = 0;
+  /** The revision of the last round of progress notifications. */
+  #progressRevision = 0;
 
   constructor(options: WatchesOptions) {
     this.#options = options;
@@ -66,9 +68,11 @@ export class Watches {
       },
       onLagging: () => this.#wake(),
     });
-    this.#progressTimer = timers.every(PROGRESS_INTERVAL_MS, () => {
-      for (const id of this.#open.keys()) this.#hub.progress(id);
-    });
+    this.#progressTimer = timers.every(PROGRESS_INTERVAL_MS, () => this.#sendProgress());
+    // A quiet watch resumes after its last progress notification, which must not be compacted.
+    stateMachine.onCompacted = () => {
+      if (stateMachine.oldestWatchable > this.#progressRevision + 1) this.#sendProgress();
+    };
   }
 
   get open(): Iterable<OpenWatch> {
@@ -149,6 +153,11 @@ export class Watches {
     const stopping = new KvError('UNAVAILABLE', 'the node is stopping: watch on from another one');
     this.#hub.endAll(reason?.(false) ?? stopping);
     this.#open.clear();
+  }
+
+  #sendProgress(): void {
+    this.#progressRevision = this.#options.stateMachine.revision;
+    for (const id of this.#open.keys()) this.#hub.progress(id);
   }
 
   #wake(): void {
