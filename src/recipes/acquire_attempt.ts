@@ -8,10 +8,10 @@
 import { KvError } from '../errors.ts';
 import {
   checkSignal,
+  dequeueLease,
   enqueue,
   type LockQueue,
   type QueueEntry,
-  queueEntryKey,
   updateValue,
   waitForTurn,
 } from './lock_queue.ts';
@@ -51,10 +51,7 @@ export class AcquireAttempt {
    * @throws KvError if the delete fails; the entry then expires with its lease
    */
   async leave(store: RecipeStore): Promise<void> {
-    if (!this.#mayBeQueued) return;
-    const key = queueEntryKey(this.#queue, this.#lease);
-    const success = [{ type: 'delete' as const, key, end: undefined, prevKv: false }];
-    await store.txn({ compares: [], success, failure: [] });
+    if (this.#mayBeQueued) await dequeueLease(store, this.#queue, this.#lease);
   }
 
   async #enqueue(store: RecipeStore, value: Uint8Array): ReturnType<typeof enqueue> {

@@ -4,13 +4,15 @@
  * the holder. etcd clients and these recipes share the same queue.
  *
  * Invariants:
+ * - Other keys below `NAME/`, such as data or the entries of `NAME/OTHER`, neither hold nor wait, and are
+ *   never changed.
  * - A waiter watches only its predecessor's key, so a release wakes exactly one waiter.
  * - Removing an entry compares its create revision, so a later entry under the same key is never deleted.
  * - The create revision is the fencing token, since it increases with every holder.
  */
 import { KvError } from '../errors.ts';
 import type { Compare, Operation, PutOp } from '../kv/model/command.ts';
-import { storedKey } from '../kv/model/keyspace.ts';
+import { storedKey, userKey } from '../kv/model/keyspace.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../record.ts';
 import { PLAIN_SELECTION } from '../wire/commands/selection_codec.ts';
 import type { RangeRequest, RangeResponse } from '../wire/messages/messages.ts';
@@ -18,7 +20,7 @@ import type { RecipeStore } from './recipe_store.ts';
 
 const SLASH = 0x2f;
 const NO_BYTES = new Uint8Array(0);
-const ONLY_DELETES = { noPut: true, noDelete: false };
+const PAGE_KEYS = 1_000;
 
 /** A contender's key. */
 export interface QueueEntry {
@@ -35,6 +37,12 @@ export interface LockQueue {
   readonly end: Uint8Array;
 }
 
+interface EntryRead {
+  readonly record: StoredRecord | undefined;
+  /** The revision that was read. */
+  readonly revision: number;
+}
+
 /** @param name The user key, without the key space prefix byte. */
 export function queueOf(name: Uint8Array): LockQueue {
   const start = Uint8Array.of(...storedKey(name), SLASH);
@@ -44,14 +52,21 @@ export function queueOf(name: Uint8Array): LockQueue {
 }
 
 /** Returns the queue key for a lease. The lease id is in signed hexadecimal, as etcd clients write it. */
-export function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
+function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
   return Buffer.concat([start, Buffer.from(lease.toString(16))]);
+}
+
+/** Returns whether the key names its own lease. Clients of etcd spell the id in several ways. */
+export function isQueueEntry({ start }: LockQueue, { key, lease }: StoredRecord): boolean {
+  if (lease === 0n) return false;
+  const name = Buffer.from(key.subarray(start.length)).toString('latin1').toLowerCase().replace(/^0+/, '');
+  return [lease, BigInt.asUintN(64, lease)].some((id) => name === id.toString(16) || name === id.toString());
 }
 
 /**
  * Appends the lease's key to the queue. A lease that is already queued keeps its position.
  * @returns the queue entry, and its existing value if it was already queued
- * @throws KvError LEASE_NOT_FOUND
+ * @throws KvError LEASE_NOT_FOUND, or INVALID_ARGUMENT if a plain key has the entry's name
  */
 export async function enqueue(
   store: RecipeStore,
@@ -69,6 +84,11 @@ export async function enqueue(
   const [got] = results;
   const record = got?.type === 'range' ? got.records[0] : undefined;
   if (record === undefined) throw new KvError('PROTOCOL', 'a key that is there was not shown');
+  if (record.lease !== lease) {
+    const name = Buffer.from(userKey(key)).toString();
+    const message = `key ${JSON.stringify(name)} exists and is not attached to this lease: use another lease or name`;
+    throw new KvError('INVALID_ARGUMENT', message, { details: { key: name } });
+  }
   return { place: { key, createRevision: record.createRevision, lease }, before: record.value };
 }
 
@@ -86,8 +106,11 @@ export async function waitForTurn(
   for (let waited = false; ; ) {
     checkSignal(signal);
     try {
-      const { records, revision } = await readPredecessor(store, queue, place.createRevision);
-      const predecessor = records[0];
+      const { record: predecessor, revision } = await readFirstEntry(store, queue, {
+        keysOnly: true,
+        sortOrder: 'descend',
+        maxCreateRevision: place.createRevision - 1,
+      });
       if (predecessor === undefined) {
         if (!waited) return place.createRevision;
         // The lease may have expired during the wait, so check that the entry still exists.
@@ -100,33 +123,29 @@ export async function waitForTurn(
       if (error instanceof KvError && error.code === 'LEASE_EXPIRED') throw error;
       // After a failed wait the state of the queue is unknown, so read it again.
       waited = true;
-      await store.waitBeforeRetry(error, signal);
+      if (!(error instanceof KvError && error.code === 'COMPACTED'))
+        await store.waitBeforeRetry(error, signal);
     }
   }
 }
 
 /**
- * Resolves when the key is deleted or recreated. The key must have existed at `fromRevision - 1`.
+ * Resolves when the entry is deleted, recreated or detached from its lease. It must have existed at
+ * `fromRevision - 1`.
  * @throws KvError from the store, or the signal's abort reason
  */
 export async function waitForDeletion(
   store: RecipeStore,
-  place: { readonly key: Uint8Array; readonly createRevision: number },
+  place: QueueEntry,
   fromRevision: number,
   signal: AbortSignal,
 ): Promise<void> {
   const { key } = place;
   for (let from = fromRevision; ; ) {
     try {
-      const request = {
-        start: key,
-        end: keyAfter(key),
-        fromRevision: from,
-        prevKv: false,
-        filters: ONLY_DELETES,
-      };
+      const request = { start: key, end: keyAfter(key), fromRevision: from, prevKv: false };
       for await (const { events } of store.watch(request, signal)) {
-        if (events.some(({ type }) => type === 'delete')) return;
+        if (events.some(({ record }) => !isRecordOf(place, record))) return;
       }
     } catch (error) {
       if (!(error instanceof KvError && error.code === 'COMPACTED')) throw error;
@@ -134,7 +153,7 @@ export async function waitForDeletion(
     // The watch ended without a delete event: it was aborted, or its revision was compacted.
     checkSignal(signal);
     const { records, revision } = await store.range(rangeRequest(key, undefined));
-    if (records[0]?.createRevision !== place.createRevision) return;
+    if (!isRecordOf(place, records[0])) return;
     from = revision + 1;
   }
 }
@@ -143,10 +162,14 @@ export async function waitForDeletion(
  * Checks that the entry still exists and returns the revision of that read.
  * @throws KvError LEASE_EXPIRED if the key was deleted or recreated
  */
-async function checkStillQueued(store: RecipeStore, { key, createRevision }: QueueEntry): Promise<number> {
-  const { records, revision } = await store.range(rangeRequest(key, undefined));
-  if (records[0]?.createRevision !== createRevision) throw entryLostError();
+async function checkStillQueued(store: RecipeStore, place: QueueEntry): Promise<number> {
+  const { records, revision } = await store.range(rangeRequest(place.key, undefined));
+  if (!isRecordOf(place, records[0])) throw entryLostError();
   return revision;
+}
+
+function isRecordOf({ createRevision, lease }: QueueEntry, record: StoredRecord | undefined): boolean {
+  return record?.createRevision === createRevision && record.lease === lease;
 }
 
 /** Sets the value of a queue entry. `done` is false if the entry no longer exists. */
@@ -156,7 +179,7 @@ export async function setEntryValue(
   value: Uint8Array,
 ): Promise<{ readonly done: boolean; readonly revision: number }> {
   const { succeeded, revision } = await store.txn({
-    compares: [createRevisionEquals(key, createRevision)],
+    compares: [createRevisionEquals(key, createRevision), leaseEquals(key, lease)],
     success: [leasedPut(key, value, lease)],
     failure: [],
   });
@@ -190,18 +213,27 @@ export async function dequeue(
   return { done: succeeded, revision };
 }
 
-/** Reads the first entry of the queue. */
-export async function readQueueHead(
+/**
+ * Deletes the queue entry of a lease, if it has one.
+ * @param lease Must not be 0n, which would match a plain key.
+ */
+export async function dequeueLease(
   store: RecipeStore,
   queue: LockQueue,
-): Promise<{ readonly record: StoredRecord | undefined; readonly revision: number }> {
-  const { records, revision } = await store.range({
-    ...rangeRequest(queue.start, queue.end),
-    limit: 1,
-    sortTarget: 'createRevision',
-    sortOrder: 'ascend',
+  lease: bigint,
+): Promise<{ readonly done: boolean; readonly revision: number }> {
+  const key = queueEntryKey(queue, lease);
+  const { succeeded, revision } = await store.txn({
+    compares: [leaseEquals(key, lease)],
+    success: [{ type: 'delete', key, end: undefined, prevKv: false }],
+    failure: [],
   });
-  return { record: records[0], revision };
+  return { done: succeeded, revision };
+}
+
+/** Reads the first entry of the queue, at `revision` or else in the latest state. */
+export function readQueueHead(store: RecipeStore, queue: LockQueue, revision = 0): Promise<EntryRead> {
+  return readFirstEntry(store, queue, { sortOrder: 'ascend', revision });
 }
 
 /** Throws if the signal is aborted: its reason if that is a `KvError`, otherwise CANCELLED. */
@@ -218,20 +250,32 @@ export function entryLostError(): KvError {
   );
 }
 
-/** Reads the entry immediately ahead of `createRevision` in the queue. */
-function readPredecessor(
+/** Reads the entry that comes first by create revision, in the order and within the filters of `view`. */
+async function readFirstEntry(
   store: RecipeStore,
   queue: LockQueue,
-  createRevision: number,
-): Promise<RangeResponse> {
-  return store.range({
-    ...rangeRequest(queue.start, queue.end),
-    limit: 1,
-    keysOnly: true,
-    sortTarget: 'createRevision',
-    sortOrder: 'descend',
-    maxCreateRevision: createRevision - 1,
-  });
+  view: Partial<RangeRequest>,
+): Promise<EntryRead> {
+  const request = { ...rangeRequest(queue.start, queue.end), ...view };
+  const first = await store.range({ ...request, limit: 1, sortTarget: 'createRevision' });
+  const revision = request.revision || first.revision;
+  let record = first.records[0];
+  if (record === undefined || isQueueEntry(queue, record)) return { record, revision };
+  // A node cannot filter by lease, so search all keys below the name.
+  record = undefined;
+  const sign = request.sortOrder === 'descend' ? -1 : 1;
+  const page = { ...request, revision, limit: PAGE_KEYS, keysOnly: true, sortOrder: 'none' } as const;
+  for (let key: Uint8Array | undefined = queue.start; key !== undefined; ) {
+    const { records, more }: RangeResponse = await store.range({ ...page, key });
+    for (const one of records) {
+      const isBetter = record === undefined || sign * (one.createRevision - record.createRevision) < 0;
+      if (isBetter && isQueueEntry(queue, one)) record = one;
+    }
+    key = more ? keyAfter(records.at(-1)!.key) : undefined;
+  }
+  if (record === undefined || request.keysOnly) return { record, revision };
+  const { records } = await store.range({ ...rangeRequest(record.key, undefined), revision });
+  return { record: records[0], revision };
 }
 
 function rangeRequest(key: Uint8Array, end: Uint8Array | undefined): RangeRequest {
@@ -241,6 +285,10 @@ function rangeRequest(key: Uint8Array, end: Uint8Array | undefined): RangeReques
 function createRevisionEquals(key: Uint8Array, createRevision: number): Compare {
   const defaults = { end: undefined, value: NO_BYTES, lease: 0n };
   return { target: 'createRevision', result: '=', key, ...defaults, number: createRevision };
+}
+
+function leaseEquals(key: Uint8Array, lease: bigint): Compare {
+  return { target: 'lease', result: '=', key, end: undefined, value: NO_BYTES, lease, number: 0 };
 }
 
 function leasedPut(key: Uint8Array, value: Uint8Array, lease: bigint): PutOp {

@@ -2,13 +2,11 @@
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
-import { queueEntryKey, queueOf } from '../../../recipes/lock_queue.ts';
+import { dequeueLease, queueOf } from '../../../recipes/lock_queue.ts';
 import { WaitDeadline } from '../../../recipes/retry_backoff.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
-import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { Contender, withWaitDeadline } from '../../contender.ts';
 import { LazySignal } from '../../lazy_signal.ts';
-import { write } from '../../write.ts';
 import { component, KeyName, leaseText, revision } from '../routing/components.ts';
 import { keyJson } from '../routing/entry_json.ts';
 import { duration, leaseId } from '../routing/parameters.ts';
@@ -71,18 +69,11 @@ export function contenderOf(
  * @throws KvError NOT_FOUND
  */
 export async function leaveQueue(
-  { door, options }: Request,
+  call: Request,
   name: Uint8Array,
   lease: bigint,
 ): Promise<{ revision: number }> {
-  const key = queueEntryKey(queueOf(name), lease);
-  const operation = { type: 'delete', key, end: undefined, prevKv: false } as const;
-  const { revision, deleted } = await write(
-    door.service,
-    { type: 'write', id: NO_WRITE_ID, operation },
-    'delete',
-    options,
-  );
-  if (deleted > 0) return { revision };
+  const { done, revision } = await dequeueLease(contenderOf(call).store, queueOf(name), lease);
+  if (done) return { revision };
   throw new KvError('NOT_FOUND', `the lease ${textOf(lease)} has no place there`);
 }
