@@ -1,7 +1,8 @@
 /** The public `connect`: opens a store on a cluster, using the real clock, timers and randomness. */
 
 import { type ConnectOptions, connectWith, type NatsConnectOptions } from './client/connect.ts';
-import { NATS_OPTIONS, TLS_OPTIONS } from './client/requests/option_names.ts';
+import { ANY, KnownOptions } from './client/requests/known_options.ts';
+import { CODEC, FLAG, TIMEOUT } from './client/requests/option_names.ts';
 import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
 import type { Codec, Store, Value } from './client/types/store_types.ts';
 import { closeOnExit } from './embedded/close_on_exit.ts';
@@ -11,11 +12,32 @@ import { ANY_NODE, addressOfNode, natsDialer } from './nats/client_dial.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
 import type { Dial } from './streams/byte_stream.ts';
 import { dialTcpUnref } from './streams/net_streams.ts';
+import type { TlsOptions } from './tls/tls_options.ts';
 
 /** Decoding options: a codec for values, and text keys. */
 type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
 type TextKeys = { readonly keys: 'utf8' };
 type AnyStore<V> = Store<Value, Uint8Array, Uint8Array | string> | Store<V, V, Uint8Array | string>;
+
+const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>('connect', {
+  ...{ endpoints: ANY, nats: ANY, tls: ANY, timeoutMs: TIMEOUT, name: ANY },
+  ...{ user: ANY, password: ANY, token: ANY, codec: CODEC, keys: ANY, tracer: ANY, strict: FLAG },
+});
+const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>('connect({ nats })', {
+  ...{
+    servers: ANY,
+    cluster: ANY,
+    user: ANY,
+    password: ANY,
+    token: ANY,
+    nkeyFile: ANY,
+    credentialsFile: ANY,
+  },
+  ...{ passwordFile: ANY, tokenFile: ANY, tlsCaFile: ANY, tlsCertFile: ANY, tlsKeyFile: ANY },
+});
+const TLS_OPTIONS = new KnownOptions<TlsOptions>('connect({ tls })', {
+  ...{ ca: ANY, cert: ANY, key: ANY, caFile: ANY, certFile: ANY, keyFile: ANY, serverName: ANY },
+});
 
 /**
  * Connects to a cluster. Resolves once any node completes the handshake. An idle TCP store does not keep the
@@ -29,9 +51,11 @@ export function connect<V>(
 export function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promise<Store<V, V>>;
 export function connect(options: ConnectOptions & TextKeys): Promise<Store<Value, Uint8Array, string>>;
 export function connect(options: ConnectOptions): Promise<Store>;
-export async function connect<V>(options: ConnectOptions & DecodingOptions<V>): Promise<AnyStore<V>> {
-  // Validate first, because JavaScript callers may omit the options.
-  if (options?.nats === undefined) parseEndpoints(options?.endpoints);
+export async function connect<V>(
+  input: ConnectOptions & DecodingOptions<V> = {},
+  extra?: unknown,
+): Promise<AnyStore<V>> {
+  const options = CONNECT_OPTIONS.check(input, input?.strict, extra);
   const { codec, keys, nats, ...rest } = options;
   const textKeys = wantsTextKeys({ keys });
   const store = await (nats === undefined ? connectOverTcp(rest) : connectOverNats(rest, nats));
@@ -46,7 +70,11 @@ export async function connect<V>(options: ConnectOptions & DecodingOptions<V>): 
 export async function resolveTransport({
   endpoints: given,
   tls,
-}: Pick<ConnectOptions, 'endpoints' | 'tls'>): Promise<{ endpoints: readonly string[]; dial: Dial }> {
+  strict,
+}: Pick<ConnectOptions, 'endpoints' | 'tls' | 'strict'>): Promise<{
+  endpoints: readonly string[];
+  dial: Dial;
+}> {
   const { addresses: endpoints, secure } = parseEndpoints(given);
   const wantsTls = tls !== undefined && tls !== false;
   if ((wantsTls && secure === false) || (tls === false && secure === true))
@@ -55,8 +83,7 @@ export async function resolveTransport({
       `endpoints begin with http${secure ? 's' : ''}://, and tls says otherwise`,
     );
   if (!wantsTls && secure !== true) return { endpoints, dial: dialTcpUnref };
-  const options = typeof tls === 'object' ? tls : {};
-  TLS_OPTIONS.check(options);
+  const options = tls === undefined || tls === true ? {} : TLS_OPTIONS.check(tls as TlsOptions, strict);
   // Imported lazily, because plaintext clients do not need it.
   const { tlsDialer } = await import('./tls/tls_dialer.ts');
   return { endpoints, dial: tlsDialer(options) };
@@ -76,8 +103,8 @@ async function connectOverTcp(options: ConnectOptions): Promise<Store> {
 
 /** Connects through NATS. This is the only place where a client loads the NATS library. */
 async function connectOverNats(options: ConnectOptions, nats: NatsConnectOptions): Promise<Store> {
-  NATS_OPTIONS.check(nats);
-  const { cluster = 'main', ...server } = nats;
+  const { cluster = 'main', ...server } = NATS_OPTIONS.check(nats, options.strict);
+  if (options.tls) throw new KvError('INVALID_ARGUMENT', 'tls does not apply to nats: use nats.tlsCaFile');
   if (options.endpoints !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'connect takes endpoints or nats, not both');
   if (!Array.isArray(server.servers) || server.servers.length === 0)

@@ -6,11 +6,12 @@
 import { resolve } from 'node:path';
 import { MemoryNetwork } from '../transports/memory.ts';
 import { withSignalAndTimeout } from './client/requests/call_options.ts';
-import { OPEN_OPTIONS } from './client/requests/option_names.ts';
+import { ANY, KnownOptions } from './client/requests/known_options.ts';
+import { CODEC, callOptions, FLAG } from './client/requests/option_names.ts';
 import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
 import { createStore } from './client/store.ts';
 import { tracedChannel } from './client/traced_channel.ts';
-import type { CallOptions, Key, Store, Value } from './client/types/store_types.ts';
+import type { CallOptions, Codec, Key, Store, Value } from './client/types/store_types.ts';
 import { type Config, type ConfigInput, parseConfig } from './config.ts';
 import { closeOnExit, keepProcessAlive } from './embedded/close_on_exit.ts';
 import { EmbeddedChannel } from './embedded/embedded_channel.ts';
@@ -20,7 +21,7 @@ import { singleNodeIdentity } from './node/directory/founding.ts';
 import { KvorumNode } from './node/node.ts';
 import { type Logger, silentLogger } from './observability/logger.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
-import type { Ports, Timers } from './ports.ts';
+import type { Ports } from './ports.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
 import { MemoryDisk } from './storage/disk/memory_disk.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
@@ -47,7 +48,18 @@ export interface OpenOptions extends KeyForm {
   readonly logger?: Logger;
   /** Traces every call. Use `tracing()` from kvorum/otel. */
   readonly tracer?: Tracer;
+  /** Refuses unknown options, here and in every call. By default each causes one process warning. */
+  readonly strict?: boolean | undefined;
 }
+type TextKeys = { readonly keys: 'utf8' };
+type AnyOptions = OpenOptions & { readonly codec?: Codec<unknown> | undefined };
+type AnyStore = EmbeddedStore<unknown, unknown, unknown>;
+
+const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
+  ...{ path: ANY, memory: FLAG, config: ANY, readers: ANY, logger: ANY },
+  ...{ keys: ANY, codec: CODEC, tracer: ANY, strict: FLAG },
+});
+const GET_MANY_OPTIONS = callOptions('getMany');
 
 const processWarnings: Logger = {
   ...silentLogger,
@@ -58,14 +70,14 @@ const processWarnings: Logger = {
 };
 
 /** An in-process store with optional reader threads. */
-export interface EmbeddedStore<K = Uint8Array> extends Store<Value, Uint8Array, K> {
+export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Uint8Array> extends Store<In, Out, K> {
   readonly readers: readonly ReaderThread[];
   /**
    * Reads many keys at one revision. Returns the values in input order, with undefined for missing keys. The
    * work is split among the running reader threads (each starts on its first `run`), or done in this thread
    * if none is running.
    */
-  getMany(keys: readonly Key[], options?: CallOptions): Promise<(Uint8Array | undefined)[]>;
+  getMany(keys: readonly Key[], options?: CallOptions): Promise<(Out | undefined)[]>;
 }
 
 /**
@@ -73,19 +85,21 @@ export interface EmbeddedStore<K = Uint8Array> extends Store<Value, Uint8Array, 
  * idle store does not keep the process alive and is closed on exit.
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
  */
-export function open(options: OpenOptions & { readonly keys: 'utf8' }): Promise<EmbeddedStore<string>>;
+export function open<V>(
+  options: OpenOptions & TextKeys & { codec: Codec<V> },
+): Promise<EmbeddedStore<string, V, V>>;
+export function open<V>(options: OpenOptions & { codec: Codec<V> }): Promise<EmbeddedStore<Uint8Array, V, V>>;
+export function open(options: OpenOptions & TextKeys): Promise<EmbeddedStore<string>>;
 export function open(options: OpenOptions): Promise<EmbeddedStore>;
-export async function open(options: OpenOptions): Promise<EmbeddedStore | EmbeddedStore<string>> {
-  OPEN_OPTIONS.check(options);
+export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
+  const options = OPEN_OPTIONS.check(input, input?.strict, extra);
   const textKeys = wantsTextKeys(options);
   // The store's background timers do not keep the process alive, so hold it open during startup.
   return keepProcessAlive(() => openEmbedded(options, textKeys));
 }
 
-async function openEmbedded(
-  options: OpenOptions,
-  textKeys: boolean,
-): Promise<EmbeddedStore | EmbeddedStore<string>> {
+async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<AnyStore> {
+  const { codec, strict } = options;
   const path = pathOf(options);
   const ports = unrefPorts();
   const config = parseConfig(options.config);
@@ -121,7 +135,7 @@ async function openEmbedded(
     await node.stop();
     throw fatalError ?? error;
   }
-  const readers = shared === undefined ? undefined : new StoreReaders(shared, node, config, ports);
+  const readers = shared === undefined ? undefined : new StoreReaders(shared, node, config, ports, strict);
   // Calls use referenced timers, so that a pending call keeps the process alive.
   const callPorts = realPorts();
   const channel = new EmbeddedChannel(
@@ -137,15 +151,26 @@ async function openEmbedded(
   );
   const store = createStore({
     channel: tracedChannel(channel, options.tracer),
-    limits: config.limits,
+    limits: { ...config.limits, strict },
     ports: callPorts,
     maxSessionResults: config.limits.maxSessionResults,
   });
   const unregister = closeOnExit({ isBusy: () => node.pending || channel.busy, close: () => store.close() });
   const threads = readers?.threads ?? [];
-  return textKeys
-    ? withReaders(store.withTextKeys(), node, threads, callPorts.timers)
-    : withReaders(store, node, threads, callPorts.timers);
+  const withKeys = textKeys ? store.withTextKeys() : store;
+  return Object.assign(codec === undefined ? withKeys : withKeys.withCodec(codec), {
+    readers: threads,
+    async getMany(keys: readonly Key[], input: CallOptions = {}, extra?: unknown): Promise<unknown[]> {
+      if (!Array.isArray(keys)) throw new KvError('INVALID_ARGUMENT', 'getMany takes an array of keys');
+      const call = GET_MANY_OPTIONS.check(input, strict, extra);
+      const { revision } = node.service.status();
+      const running = threads.filter((reader) => reader.running);
+      const values = await withSignalAndTimeout(call, false, callPorts.timers, () =>
+        getMany(keys, revision, running, (key) => store.get(key, { revision })),
+      );
+      return codec === undefined ? values : values.map((bytes) => bytes && codec.decode(bytes));
+    },
+  });
 }
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -166,13 +191,19 @@ class StoreReaders {
   readonly threads: readonly ReaderThread[];
   readonly #hub: ReaderHub;
 
-  constructor(shared: SharedReads, node: KvorumNode, config: Config, ports: Ports) {
+  constructor(
+    shared: SharedReads,
+    node: KvorumNode,
+    config: Config,
+    ports: Ports,
+    strict: boolean | undefined,
+  ) {
     // Publish the initial revisions. The engine publishes only when it applies an entry, and log replay may
     // have applied none.
     const { revision, compactRevision } = node.service.status();
     shared.publishRevision(revision);
     shared.publishCompacted(compactRevision);
-    const limits = { ...config.limits, requestTimeoutMs: config.node.requestTimeoutMs };
+    const limits = { ...config.limits, requestTimeoutMs: config.node.requestTimeoutMs, strict };
     this.#hub = new ReaderHub({ shared, service: node.service, timers: ports.timers, limits });
     this.threads = Array.from({ length: shared.readers }, (_, index) => new ReaderThread(this.#hub, index));
   }
@@ -181,22 +212,4 @@ class StoreReaders {
     this.#hub.close();
     await Promise.all(this.threads.map((thread) => thread.terminate()));
   }
-}
-
-function withReaders<K>(
-  store: Store<Value, Uint8Array, K>,
-  node: KvorumNode,
-  readers: readonly ReaderThread[],
-  timers: Timers,
-): EmbeddedStore<K> {
-  return Object.assign(store, {
-    readers,
-    getMany: async (keys: readonly Key[], options: CallOptions = {}): Promise<(Uint8Array | undefined)[]> => {
-      const { revision } = node.service.status();
-      const running = readers.filter((reader) => reader.running);
-      return withSignalAndTimeout(options, false, timers, () =>
-        getMany(keys, revision, running, (key) => store.get(key, { revision })),
-      );
-    },
-  });
 }

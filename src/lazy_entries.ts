@@ -3,28 +3,25 @@
  * program loads only those that it calls.
  */
 import type { connect as connectToCluster } from './connect.ts';
-import type { EmbeddedStore, OpenOptions } from './embedded.ts';
+import type { open as openEmbedded } from './embedded.ts';
 import type { Server, ServerOptions } from './server.ts';
 
 /** Connects to a cluster. It loads and calls the `connect` that `kvorum/client` exports. */
-export const connect = (async (options: Parameters<typeof connectToCluster>[0]) =>
-  (await import('./connect.ts')).connect(options)) as typeof connectToCluster;
+export const connect = (async (...args: Parameters<typeof connectToCluster>) =>
+  (await import('./connect.ts')).connect(...args)) as typeof connectToCluster;
 
 /**
  * Opens an embedded store in this process. Writes are fully durable unless `config.storage.durability`
  * overrides that. An idle store does not keep the process alive and closes when the program ends.
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
  */
-export function open(options: OpenOptions & { readonly keys: 'utf8' }): Promise<EmbeddedStore<string>>;
-export function open(options: OpenOptions): Promise<EmbeddedStore>;
-export async function open(options: OpenOptions): Promise<EmbeddedStore | EmbeddedStore<string>> {
-  return (await import('./embedded.ts')).open(options);
-}
+export const open = (async (...args: Parameters<typeof openEmbedded>) =>
+  (await import('./embedded.ts')).open(...args)) as typeof openEmbedded;
 
 /**
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster
  * unreachable)
  */
-export async function startServer(options: ServerOptions): Promise<Server> {
-  return (await import('./server.ts')).startServer(options);
+export async function startServer(...args: [options: ServerOptions]): Promise<Server> {
+  return (await import('./server.ts')).startServer(...args);
 }

@@ -3,6 +3,7 @@
  * `@opentelemetry/api`, and it uses the application's copy.
  */
 import * as api from '@opentelemetry/api';
+import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { type OtelTracerOptions, otelTracer } from './observability/tracing/otel_tracer.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
 import { realPorts } from './real_ports.ts';
@@ -10,7 +11,9 @@ import { realPorts } from './real_ports.ts';
 export type { OtelTracerOptions as TracingOptions } from './observability/tracing/otel_tracer.ts';
 export type { Span, SpanOptions, TraceContext, Tracer } from './observability/tracing/tracer.ts';
 
+const OPTIONS = new KnownOptions<OtelTracerOptions>('tracing', { tracerProvider: ANY, keys: ANY });
+
 /** Creates a tracer for the `tracer` option of `open`, `connect` and `startServer`. */
 export function tracing(options: OtelTracerOptions = {}): Tracer {
-  return otelTracer(api, realPorts().clock, options);
+  return otelTracer(api, realPorts().clock, OPTIONS.check(options, false));
 }

@@ -12,6 +12,8 @@
 import { resolve } from 'node:path';
 import { resolveHost, resolveListenAddresses, type ServerAddresses } from '../transports/server_addresses.ts';
 import { StreamTransport } from '../transports/stream_transport.ts';
+import { ANY, KnownOptions } from './client/requests/known_options.ts';
+import { FLAG } from './client/requests/option_names.ts';
 import { type Config, type ConfigInput, parseConfig } from './config.ts';
 import { KvError } from './errors.ts';
 import { VERSION } from './foundation/version.ts';
@@ -78,6 +80,28 @@ export interface ServerOptions {
   readonly tracer?: Tracer | undefined;
   /** Stay a learner after joining instead of becoming a voter. */
   readonly learner?: boolean | undefined;
+  /** Refuses unknown options, here and in requests. By default each causes one process warning. */
+  readonly strict?: boolean | undefined;
+}
+
+const SERVER_OPTIONS = new KnownOptions<ServerOptions>('startServer', {
+  ...{ path: ANY, config: ANY, logger: ANY, founders: ANY, join: ANY, joinAs: ANY, learner: FLAG },
+  ...{ etcdListenIfFree: ANY, middleware: ANY, tracer: ANY, strict: FLAG },
+});
+const FOUNDERS = new KnownOptions<Founders>('founders', { id: ANY, members: ANY });
+const FOUNDER = new KnownOptions('a founder', ['id', 'peerAddress', 'clientAddress']);
+const JOIN_AS = new KnownOptions('joinAs', ['tls', 'user', 'password']);
+
+/** @throws KvError INVALID_ARGUMENT */
+function checkedOptions(given: ServerOptions, extra: unknown): ServerOptions {
+  const options = SERVER_OPTIONS.check(given, given?.strict, extra);
+  const { strict } = options;
+  const founders = options.founders && FOUNDERS.check(options.founders, strict);
+  return {
+    ...options,
+    founders: founders && { ...founders, members: founders.members.map((one) => FOUNDER.check(one, strict)) },
+    joinAs: options.joinAs && JOIN_AS.check(options.joinAs, strict),
+  };
 }
 
 export interface Server {
@@ -101,7 +125,8 @@ export interface Server {
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not
  * reachable)
  */
-export async function startServer(input: ServerOptions): Promise<Server> {
+export async function startServer(given: ServerOptions, extra?: never): Promise<Server> {
+  const input = checkedOptions(given, extra);
   const ports = realPorts();
   const config = parseConfig(input.config);
   const addresses = await resolveListenAddresses(config.server);

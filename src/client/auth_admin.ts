@@ -11,10 +11,11 @@ import {
   parseAction,
 } from '../wire/commands/actions.ts';
 import type { AuthRequest, AuthStatus, UserInfo } from '../wire/messages/auth_messages.ts';
-import { rangeOf, storedKeyOf } from './requests/key_range.ts';
+import { hasSelection, keysOf, type SelectedKeys } from './requests/key_range.ts';
 import type { GrantKeys, RoleInfo, StoreAuth } from './types/auth_types.ts';
 import type { AuthCalls, ChannelOptions } from './types/channel.ts';
 
+const PERMISSIONS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
 const NO_OPTIONS: ChannelOptions = {};
 /** The error text returned by releases that predate admin actions. */
 const ACTIONS_UNSUPPORTED_TEXT = 'the key is none of a user';
@@ -112,15 +113,21 @@ export class AuthAdmin implements StoreAuth {
     keys: GrantKeys,
     options: ChannelOptions = NO_OPTIONS,
   ): Promise<void> {
+    const allowed = PERMISSIONS.filter((one) => one === (keys.permission ?? one));
+    if (!allowed.includes(kind))
+      throw new KvError('INVALID_ARGUMENT', `the permission is ${kind}, allowed: ${allowed.join(', ')}`);
     const grant = { kind, ...this.#toStoredRange(keys) };
     await this.#calls.change({ type: 'roleGrant', role: checkName(role), grant }, options);
   }
   /** @throws KvError ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED */
   async revoke(role: string, keys: GrantKeys, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    await this.#calls.change(
-      { type: 'roleRevoke', role: checkName(role), ...this.#toStoredRange(keys) },
-      options,
-    );
+    const range = this.#toStoredRange(keys);
+    if (keys.permission !== undefined) {
+      const { grants } = await this.#calls.role(checkName(role), options);
+      if (!grants.some((grant) => grant.kind === keys.permission && isSameRange(grant, range)))
+        throw new KvError('PERMISSION_NOT_GRANTED', `${role} has no ${keys.permission} grant on these keys`);
+    }
+    await this.#calls.change({ type: 'roleRevoke', role: checkName(role), ...range }, options);
   }
   /**
    * Grants an administrative action to a role.
@@ -163,13 +170,20 @@ export class AuthAdmin implements StoreAuth {
     }
   }
 
-  #toStoredRange(keys: GrantKeys): { key: Uint8Array; end: Uint8Array | undefined } {
-    if ('key' in keys) return { key: storedKeyOf(keys.key, this.#maxKeyBytes), end: undefined };
-    const range = rangeOf(keys, this.#maxKeyBytes);
+  #toStoredRange(keys: GrantKeys): SelectedKeys {
+    if (!hasSelection(keys))
+      throw new KvError('INVALID_ARGUMENT', "a grant names its keys; all keys are { prefix: '' }");
+    // `role` reports a grant without an upper bound with an empty end.
+    const isUnbounded = keys.permission !== undefined && keys.key !== undefined && keys.end?.length === 0;
+    const range = keysOf(isUnbounded ? { start: keys.key } : keys, this.#maxKeyBytes);
     if (range === undefined)
       throw new KvError('INVALID_AUTH_MANAGEMENT', 'the range of the grant holds no key');
-    return { key: range.start, end: range.end };
+    return range;
   }
+}
+
+function isSameRange(a: SelectedKeys, b: SelectedKeys): boolean {
+  return Buffer.compare(a.key, b.key) === 0 && Buffer.compare(a.end ?? a.key, b.end ?? b.key) === 0;
 }
 
 function checkName(value: string): string {

@@ -5,7 +5,6 @@ import type { Ports } from '../ports.ts';
 import type { TlsOptions } from '../tls/tls_options.ts';
 import { ClusterClient, type ClusterClientOptions, DEFAULT_TIMEOUT_MS } from './cluster/cluster_client.ts';
 import { TcpChannel } from './cluster/tcp_channel.ts';
-import { CONNECT_OPTIONS } from './requests/option_names.ts';
 import { createStore } from './store.ts';
 import { tracedChannel } from './traced_channel.ts';
 import type { Store } from './types/store_types.ts';
@@ -39,6 +38,8 @@ export interface ConnectOptions {
   readonly name?: string | undefined;
   /** Traces every call and propagates its span to the nodes. Use `tracing()` from kvorum/otel. */
   readonly tracer?: Tracer | undefined;
+  /** Refuses unknown options, here and in every call. By default each causes one process warning. */
+  readonly strict?: boolean | undefined;
 }
 
 /**
@@ -51,7 +52,6 @@ export async function connectWith(
   ports: Ports,
   transport: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'onClose'> = {},
 ): Promise<Store> {
-  CONNECT_OPTIONS.check(options);
   const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
   const { endpoints = [], name, user, password, token, tracer } = options;
   const cluster = new ClusterClient({
@@ -68,7 +68,7 @@ export async function connectWith(
     const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs);
     return createStore({
       channel: tracedChannel(new TcpChannel(cluster), tracer),
-      limits,
+      limits: { ...limits, strict: options.strict },
       ports,
       maxSessionResults: limits.maxSessionResults,
       timeoutMs,

@@ -56,6 +56,8 @@ export class MaintenanceAdmin implements StoreMaintenance {
     { type, member }: AlarmOf,
     options: ChannelOptions = NO_OPTIONS,
   ): Promise<StoreAlarm | undefined> {
+    if (action !== 'raise' && action !== 'clear')
+      throw new KvError('INVALID_ARGUMENT', `the action is ${String(action)}, allowed: raise, clear`);
     if (type !== 'nospace' && type !== 'corrupt')
       throw new KvError('INVALID_ARGUMENT', `the alarm is ${String(type)}, allowed: nospace, corrupt`);
     checkNonNegativeInt('member', member);

@@ -3,7 +3,7 @@
  *
  * Invariants:
  * - Calls fail only with a KvError.
- * - Limits are checked before anything is sent.
+ * - Options and limits are checked before anything is sent. A parameter named `extra` must be absent.
  * - A `sequential` read never returns state older than this store has already seen.
  */
 
@@ -21,6 +21,7 @@ import { MaintenanceAdmin } from './maintenance_admin.ts';
 import { withSignalAndTimeout } from './requests/call_options.ts';
 import { checkKey, storedKeyOf } from './requests/key_range.ts';
 import { KeyRequest } from './requests/key_request.ts';
+import { type KnownOptions, withCheckedArguments, withDeferredError } from './requests/known_options.ts';
 import {
   BYTES,
   batchOperations,
@@ -32,16 +33,8 @@ import {
   putOperation,
   touchOperation,
 } from './requests/operations.ts';
-import {
-  CALL_OPTIONS,
-  DELETE_RANGE_OPTIONS,
-  GET_OPTIONS,
-  INCREMENT_OPTIONS,
-  PUT_OPTIONS,
-  RANGE_OPTIONS,
-  TOUCH_OPTIONS,
-} from './requests/option_names.ts';
-import { entriesOf, rangeRequest, readOptionsOf } from './requests/ranges.ts';
+import { AUTH_CALLS, LEASE_CALLS, MAINTENANCE_CALLS, OPTIONS } from './requests/option_names.ts';
+import { entriesOf, hasFilters, rangeRequest, readArguments, readOptionsOf } from './requests/ranges.ts';
 import { textKey } from './requests/text_keys.ts';
 import { txnBody, txnResponse } from './requests/txn_form.ts';
 import { unexpectedResult } from './requests/unexpected_result.ts';
@@ -61,20 +54,22 @@ import type {
   CountOptions,
   IncrementOptions,
   Key,
-  KeyBounds,
   KeyEntry,
+  KeySelection,
   PutOptions,
   RangeAnswer,
   RangeOptions,
   ReadCallOptions,
   ScanOptions,
-  ShownValue,
   Store,
   TxnRequest,
   TxnResponse,
   WatchEvent,
   WatchOptions,
 } from './types/store_types.ts';
+
+/** The arguments of a read: `(options)` or `(prefix, options)`. */
+type ReadArguments<O> = [first?: O | Key, options?: O];
 
 const NO_OPTIONS: CallOptions = {};
 const NONE: readonly never[] = [];
@@ -111,17 +106,17 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     };
   }
 
-  get(key: Key, options: ReadCallOptions = NO_OPTIONS): Promise<Out | undefined> {
+  get(key: Key, input: ReadCallOptions = NO_OPTIONS, extra?: unknown): Promise<Out | undefined> {
     const { core, form } = this;
     try {
-      if (options === NO_OPTIONS && core.channel.valueAtOnce !== undefined) {
+      if (input === NO_OPTIONS && extra === undefined && core.channel.valueAtOnce !== undefined) {
         core.checkOpen();
         const value = core.channel.valueAtOnce(core.keyBuffer.storedKey(key, core.limits.maxKeyBytes));
         if (value !== NEEDS_ASYNC_READ) {
           return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value));
         }
       }
-      if (options !== NO_OPTIONS) GET_OPTIONS.check(options);
+      const options = this.checked(OPTIONS.get, input, extra);
       const response = core.channel.get(this.getRequest(key, options), options);
       if (response instanceof Promise) return response.then(this.valueOf);
       return Promise.resolve(this.valueOf(response));
@@ -130,17 +125,25 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     }
   }
 
-  async getEntry(key: Key, options: ReadCallOptions = NO_OPTIONS): Promise<KeyEntry<Out, K> | undefined> {
-    if (options !== NO_OPTIONS) GET_OPTIONS.check(options);
+  async getEntry(
+    key: Key,
+    input: ReadCallOptions = NO_OPTIONS,
+    extra?: unknown,
+  ): Promise<KeyEntry<Out, K> | undefined> {
+    const options = this.checked(OPTIONS.get, input, extra);
     const response = this.core.channel.get(this.getRequest(key, options), options);
     return this.decodeEntry(response instanceof Promise ? await response : response);
   }
 
-  put(key: Key, value: In, options: PutOptions = NO_OPTIONS): Promise<{ readonly revision: number }> {
+  put(
+    key: Key,
+    value: In,
+    input: PutOptions = NO_OPTIONS,
+    extra?: unknown,
+  ): Promise<{ readonly revision: number }> {
     const { core } = this;
     try {
-      core.checkOpen();
-      if (options !== NO_OPTIONS) PUT_OPTIONS.check(options);
+      const options = this.checked(OPTIONS.put, input, extra);
       checkKey(key, core.limits.maxKeyBytes);
       const encoded = this.form.encode(value);
       checkValue(encoded, core.limits.maxValueBytes);
@@ -167,9 +170,12 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return this.toPutResult(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));
   }
 
-  async delete(key: Key, options: CallOptions = NO_OPTIONS): Promise<{ revision: number; deleted: boolean }> {
-    this.core.checkOpen();
-    if (options !== NO_OPTIONS) CALL_OPTIONS.check(options);
+  async delete(
+    key: Key,
+    input = NO_OPTIONS,
+    extra?: unknown,
+  ): Promise<{ revision: number; deleted: boolean }> {
+    const options = this.checked(OPTIONS.delete, input, extra);
     const stored = storedKeyOf(key, this.core.limits.maxKeyBytes);
     const operation: Operation = { type: 'delete', key: stored, end: undefined, prevKv: false };
     const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
@@ -178,18 +184,19 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return { revision: result.revision, deleted: result.deleted > 0 };
   }
 
-  async deleteRange(range: KeyBounds & CallOptions): Promise<{ revision: number; deleted: number }> {
-    DELETE_RANGE_OPTIONS.check(range);
-    const { signal, timeoutMs, ...bounds } = range;
+  async deleteRange(
+    range: KeySelection & CallOptions,
+    extra?: unknown,
+  ): Promise<{ revision: number; deleted: number }> {
+    const { signal, timeoutMs, ...bounds } = this.checked(OPTIONS.deleteRange, range, extra);
     const operation = { ...bounds, type: 'deleteRange' } as const;
     const { revision, results } = await this.txn({ then: [operation] }, { signal, timeoutMs });
     const [result] = results;
     return { revision, deleted: result?.type === 'delete' ? result.deleted : 0 };
   }
 
-  async touch(key: Key, options: { readonly ttlMs: number } & CallOptions): Promise<boolean> {
-    this.core.checkOpen();
-    TOUCH_OPTIONS.check(options);
+  async touch(key: Key, input: { readonly ttlMs: number } & CallOptions, extra?: unknown): Promise<boolean> {
+    const options = this.checked(OPTIONS.touch, input, extra);
     const operation = touchOperation(key, options.ttlMs, this.core.limits);
     const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
     if (result.type !== 'touch') throw unexpectedResult(result);
@@ -199,10 +206,10 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
 
   async batch(
     operations: readonly BatchOperation<In>[],
-    options: CallOptions = NO_OPTIONS,
+    input = NO_OPTIONS,
+    extra?: unknown,
   ): Promise<{ readonly revision: number }> {
-    this.core.checkOpen();
-    if (options !== NO_OPTIONS) CALL_OPTIONS.check(options);
+    const options = this.checked(OPTIONS.batch, input, extra);
     const success = batchOperations(operations, this.form, this.core.limits);
     const written = this.core.write(
       { type: 'txn', id: NO_WRITE_ID, compares: NONE, success, failure: NONE },
@@ -214,10 +221,9 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return { revision: result.revision };
   }
 
-  async txn(request: TxnRequest<In>, options: CallOptions = NO_OPTIONS): Promise<TxnResponse<Out, K>> {
+  async txn(request: TxnRequest<In>, input = NO_OPTIONS, extra?: unknown): Promise<TxnResponse<Out, K>> {
     const { core, form } = this;
-    core.checkOpen();
-    if (options !== NO_OPTIONS) CALL_OPTIONS.check(options);
+    const options = this.checked(OPTIONS.txn, input, extra);
     const body = txnBody(request, form, core.limits);
     const result = await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options);
     if (result.type !== 'txn') throw unexpectedResult(result);
@@ -225,36 +231,42 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return txnResponse(request, result, form);
   }
 
-  scan<const O extends ScanOptions | Key = object>(
-    options?: O,
-  ): AsyncIterable<KeyEntry<ShownValue<O, Out>, K>>;
-  scan(optionsOrPrefix: ScanOptions | Key = NO_OPTIONS): AsyncIterable<KeyEntry<Out | undefined, K>> {
-    const { form } = this;
-    const options: ScanOptions =
-      typeof optionsOrPrefix === 'string' || optionsOrPrefix instanceof Uint8Array
-        ? { prefix: optionsOrPrefix }
-        : optionsOrPrefix;
-    if (options.keysOnly) return scanEntries(this.core, options, (record) => keyOnlyEntryOf(record, form));
-    return scanEntries(this.core, options, (record) => entryOf(record, form));
+  /** `Store` derives the type of the values from `keysOnly`. */
+  scan(...args: ReadArguments<ScanOptions>): AsyncIterable<KeyEntry<never, K>>;
+  scan(...args: ReadArguments<ScanOptions>): AsyncIterable<KeyEntry<Out | undefined, K>> {
+    const { core, form } = this;
+    return withDeferredError<KeyEntry<Out | undefined, K>>(() => {
+      const options = readArguments<ScanOptions>(OPTIONS.scan, args, core.limits.strict);
+      if (options.keysOnly) return scanEntries(core, options, (record) => keyOnlyEntryOf(record, form));
+      return scanEntries(core, options, (record) => entryOf(record, form));
+    });
   }
 
-  range<const O extends RangeOptions = object>(options?: O): Promise<RangeAnswer<ShownValue<O, Out>, K>>;
-  async range(options: RangeOptions = NO_OPTIONS): Promise<RangeAnswer<Out | undefined, K>> {
+  range(...args: ReadArguments<RangeOptions>): Promise<RangeAnswer<never, K>>;
+  async range(...args: ReadArguments<RangeOptions>): Promise<RangeAnswer<Out | undefined, K>> {
     const { core } = this;
     core.checkOpen();
-    if (options !== NO_OPTIONS) RANGE_OPTIONS.check(options);
+    const options = readArguments<RangeOptions>(OPTIONS.range, args, core.limits.strict);
     const request = rangeRequest(options, core.limits.maxKeyBytes, core.seenRevision);
     const { revision, records, more, count } = await core.channel.range(request, options);
     core.observeRevision(revision);
     return { revision, entries: entriesOf(records, request.keysOnly, this.form), more, count };
   }
 
-  async count(options: CountOptions = NO_OPTIONS): Promise<number> {
-    const { count } = await this.range({ ...options, countOnly: true });
+  async count(...args: ReadArguments<CountOptions>): Promise<number> {
+    const options = readArguments<CountOptions>(OPTIONS.count, args, this.core.limits.strict);
+    if (!hasFilters(options)) return (await this.range({ ...options, countOnly: true })).count;
+    // A node counts a range without its filters, as etcd does.
+    let count = 0;
+    for await (const one of scanEntries(this.core, { ...options, keysOnly: true }, () => 1)) count += one;
     return count;
   }
 
-  watch(options: WatchOptions = {}): AsyncIterable<WatchEvent<Out, K>> {
+  watch(input: WatchOptions = NO_OPTIONS, extra?: unknown): AsyncIterable<WatchEvent<Out, K>> {
+    return withDeferredError(() => this.watchChecked(this.checked(OPTIONS.watch, input, extra)));
+  }
+
+  private watchChecked(options: WatchOptions): AsyncIterable<WatchEvent<Out, K>> {
     const { form } = this;
     return watchEvents(this.core, options, ({ type, record, previous }) => ({
       type,
@@ -267,23 +279,28 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     }));
   }
 
-  async snapshot(options: CallOptions = NO_OPTIONS): Promise<StoreSnapshot> {
+  async snapshot(input = NO_OPTIONS, extra?: unknown): Promise<StoreSnapshot> {
     const { core } = this;
-    core.checkOpen();
+    const options = this.checked(OPTIONS.snapshot, input, extra);
     if (core.channel.snapshot === undefined)
       throw new KvError('UNSUPPORTED', 'snapshots are not for threads that read');
     return core.channel.snapshot(options);
   }
 
   get leases(): StoreLeases {
-    return new LeaseClient(this.core);
+    return withCheckedArguments<StoreLeases>(
+      new LeaseClient(this.core),
+      LEASE_CALLS,
+      this.core.limits.strict,
+    );
   }
 
-  lock(name: Key, options?: ContendOptions): Promise<Lock> {
-    return acquireLock(this.contenderDeps(), this.core.limits, name, options);
+  lock(name: Key, options?: ContendOptions, extra?: unknown): Promise<Lock> {
+    return acquireLock(this.contenderDeps(), this.core.limits, name, options, extra);
   }
 
-  election(name: Key): Election<In, Out> {
+  election(name: Key, options = NO_OPTIONS): Election<In, Out> {
+    OPTIONS.election.check(options, this.core.limits.strict);
     return new QueueElection(this.contenderDeps(), this.core.limits, name, this.form);
   }
 
@@ -291,7 +308,11 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     const { channel, limits } = this.core;
     if (channel.auth === undefined)
       throw new KvError('UNSUPPORTED', 'users and rights are not for threads that read');
-    return new AuthAdmin(channel.auth, limits.maxKeyBytes);
+    return withCheckedArguments<StoreAuth>(
+      new AuthAdmin(channel.auth, limits.maxKeyBytes),
+      AUTH_CALLS,
+      limits.strict,
+    );
   }
 
   get upkeep(): StoreMaintenance {
@@ -299,17 +320,17 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   }
 
   get maintenance(): StoreMaintenance {
-    const { channel } = this.core;
+    const { channel, limits } = this.core;
     if (channel.maintenance === undefined)
       throw new KvError('UNSUPPORTED', 'the upkeep of the store is not for threads that read');
-    return new MaintenanceAdmin(channel.maintenance);
+    const admin = new MaintenanceAdmin(channel.maintenance);
+    return withCheckedArguments<StoreMaintenance>(admin, MAINTENANCE_CALLS, limits.strict);
   }
 
-  increment(key: Key, options: IncrementOptions = NO_OPTIONS): Promise<number> {
+  increment(key: Key, input: IncrementOptions = NO_OPTIONS, extra?: unknown): Promise<number> {
     const { core } = this;
     try {
-      core.checkOpen();
-      if (options !== NO_OPTIONS) INCREMENT_OPTIONS.check(options);
+      const options = this.checked(OPTIONS.increment, input, extra);
       checkKey(key, core.limits.maxKeyBytes);
       core.counters ??= new Counters(new KvStore(core, BYTES));
       const { counters } = core;
@@ -348,13 +369,19 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return this.core.close();
   }
 
+  /** @throws KvError CLOSED, INVALID_ARGUMENT */
+  private checked<O extends object>(known: KnownOptions, options: O, extra: unknown): O {
+    this.core.checkOpen();
+    if (options === NO_OPTIONS && extra === undefined) return options;
+    return known.check(options, this.core.limits.strict, extra);
+  }
+
   private contenderDeps(): ContenderDeps {
     return { source: this.core, leases: new LeaseClient(this.core) };
   }
 
   private getRequest(key: Key, options: ReadCallOptions): GetRequest {
     const { core } = this;
-    core.checkOpen();
     const stored = storedKeyOf(key, core.limits.maxKeyBytes);
     return new KeyRequest(stored, readOptionsOf(options, core.seenRevision));
   }

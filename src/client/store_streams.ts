@@ -12,10 +12,9 @@ import type { KvEvent } from '../kv/model/command.ts';
 import { keyAfter, type MaybePromise, type StoredRecord } from '../record.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
 import { PageItems } from './page_items.ts';
-import { keysOf, rangeOf } from './requests/key_range.ts';
+import { keysOf } from './requests/key_range.ts';
 import { checkRevision, type StoreLimits } from './requests/operations.ts';
-import { SCAN_OPTIONS, WATCH_OPTIONS } from './requests/option_names.ts';
-import { readOptionsOf } from './requests/ranges.ts';
+import { readOptionsOf, scanPlan } from './requests/ranges.ts';
 import type { Channel } from './types/channel.ts';
 import type { ScanOptions, WatchOptions } from './types/store_types.ts';
 
@@ -48,34 +47,35 @@ async function* scanPages(
   options: ScanOptions,
 ): AsyncGenerator<readonly StoredRecord[], void, undefined> {
   source.checkOpen();
-  SCAN_OPTIONS.check(options);
-  const range = rangeOf(options, source.limits.maxKeyBytes);
-  let remaining = checkLimit(options.limit);
+  const plan = scanPlan(options, source.limits.maxKeyBytes);
   const read = readOptionsOf(options, source.seenRevision);
-  if (range === undefined || remaining === 0) return;
+  if (plan.range === undefined) return;
+  let remaining = plan.limit;
+  const pageLimit = (): number => Math.min(plan.recordsToRead(remaining), PAGE_RECORDS);
   let request: ScanPageRequest = {
-    ...range,
+    ...plan.range,
     ...read,
-    reverse: options.reverse ?? false,
-    keysOnly: options.keysOnly ?? false,
-    limit: Math.min(remaining, PAGE_RECORDS),
+    reverse: plan.reverse,
+    keysOnly: plan.keysOnly,
+    limit: pageLimit(),
     maxBytes: PAGE_BYTES,
   };
   let nextPage: MaybePromise<ScanPageResponse> | undefined = source.channel.scan(request, options);
   while (nextPage !== undefined) {
     const page: ScanPageResponse = await nextPage;
     source.observeRevision(page.revision);
-    remaining -= page.records.length;
+    const records = plan.select(page.records, remaining);
+    remaining -= records.length;
     nextPage = undefined;
     const last = page.records.at(-1);
     if (page.more && remaining > 0 && last !== undefined) {
-      request = { ...nextPageRequest(request, page, last.key), limit: Math.min(remaining, PAGE_RECORDS) };
+      request = { ...nextPageRequest(request, page, last.key), limit: pageLimit() };
       nextPage = source.channel.scan(request, options);
       // Prevent an unhandled rejection if the consumer stops early. Otherwise the error is thrown when the
       // page is awaited.
       if (nextPage instanceof Promise) nextPage.catch(() => {});
     }
-    yield page.records;
+    yield records;
   }
 }
 
@@ -93,21 +93,12 @@ function nextPageRequest(
   return request.reverse ? { ...pinned, end: last } : { ...pinned, start: keyAfter(last) };
 }
 
-function checkLimit(limit: number | undefined): number {
-  if (limit === undefined) return Number.POSITIVE_INFINITY;
-  if (!Number.isSafeInteger(limit) || limit < 0) {
-    throw new KvError('INVALID_ARGUMENT', `limit is ${limit}, allowed: whole numbers from 0`);
-  }
-  return limit;
-}
-
 export async function* watchEvents<T>(
   source: StreamSource,
   options: WatchOptions,
   convert: (event: KvEvent) => T,
 ): AsyncGenerator<T, void, undefined> {
   source.checkOpen();
-  WATCH_OPTIONS.check(options);
   const watched = keysOf(options, source.limits.maxKeyBytes);
   if (watched === undefined) throw new KvError('INVALID_ARGUMENT', 'the watched range holds no key');
   const fromRevision = checkRevision(options.fromRevision, 'fromRevision');

@@ -23,6 +23,8 @@ import type { ClientTls } from './security/client_tls.ts';
 
 export interface DoorOptions {
   readonly logger: Logger;
+  /** Refuses unknown names in HTTP and JSON requests instead of warning of them. */
+  readonly strict?: boolean | undefined;
   /**
    * Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are
    * in any case.
@@ -53,7 +55,7 @@ export async function openDoors(
   { config, addresses, bus, ports }: NetworkOptions,
   { service, metrics, tls, lifecycle, traces }: DoorParts,
 ): Promise<Doors> {
-  const { limits } = config;
+  const limits = { ...config.limits, strict: options.strict };
   const { maxConnections, maxConnectionsPerAddress } = config.server;
   const counts = new ConnectionCounts(maxConnectionsPerAddress);
   const { logger } = options;
@@ -72,6 +74,7 @@ export async function openDoors(
     bounds,
     answers,
     listen: traffic.wrapListen('http', tls.listen),
+    strict: options.strict,
     life: lifecycle,
     metrics: () => prometheusText(metrics.collect()),
     http1: http1Server,

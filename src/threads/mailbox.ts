@@ -49,6 +49,8 @@ export interface ReaderLimits {
   readonly maxValueBytes: number;
   readonly maxTxnOperations: number;
   readonly requestTimeoutMs: number;
+  /** Refuses unknown options instead of warning of them. */
+  readonly strict?: boolean | undefined;
 }
 
 /**

@@ -45,6 +45,8 @@ export class MailboxChannel implements Channel {
   /** Ignores the consistency level, because this thread sees every acknowledged write. */
   get(request: GetRequest, { signal }: ChannelOptions): GetResponse {
     if (signal?.aborted) throw cancelled(false);
+    if (request.atTimeMs !== undefined)
+      throw new KvError('UNSUPPORTED', 'a reader thread cannot get a key at a time: use revision, or scan');
     return this.#read(request.key, request.revision);
   }
 

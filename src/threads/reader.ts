@@ -14,7 +14,9 @@
 import { threadId } from 'node:worker_threads';
 import { KeyBuffer } from '../client/requests/key_buffer.ts';
 import { checkKey } from '../client/requests/key_range.ts';
+import { ANY, KnownOptions } from '../client/requests/known_options.ts';
 import { checkRevision, checkTtl, checkValue } from '../client/requests/operations.ts';
+import { TIMEOUT } from '../client/requests/option_names.ts';
 import { createStore } from '../client/store.ts';
 import type { Key, KeyEntry, PutOptions, Store, Value } from '../client/types/store_types.ts';
 import { KvError } from '../errors.ts';
@@ -30,7 +32,7 @@ import type { GetResponse } from '../wire/messages/messages.ts';
 import { REQUEST, type ReaderHandle } from './mailbox.ts';
 import { MailboxChannel } from './mailbox_channel.ts';
 import { MailboxClient } from './mailbox_client.ts';
-import { type ReaderScanOptions, scanPages, toKeyEntry } from './reader_scan.ts';
+import { type ReaderScanArguments, scanPages, toKeyEntry } from './reader_scan.ts';
 
 export interface ReaderPutOptions {
   /** The key expires this many milliseconds after the write. */
@@ -38,6 +40,10 @@ export interface ReaderPutOptions {
   /** Default: the store's node.requestTimeoutMs. */
   readonly timeoutMs?: number | undefined;
 }
+
+const PUT_OPTIONS = new KnownOptions<ReaderPutOptions>('putSync', { ttlMs: ANY, timeoutMs: TIMEOUT });
+const DELETE_OPTIONS = new KnownOptions('deleteSync', { timeoutMs: TIMEOUT });
+const READ_OPTIONS = new KnownOptions("a reader's get, at or snapshot", []);
 
 /** A read-only view of the store at one revision. */
 export interface ReaderSnapshot {
@@ -48,7 +54,7 @@ export interface ReaderSnapshot {
    */
   get(key: Key): Uint8Array | undefined;
   getEntry(key: Key): KeyEntry | undefined;
-  scan(options?: ReaderScanOptions): IterableIterator<KeyEntry>;
+  scan(...args: ReaderScanArguments): IterableIterator<KeyEntry>;
 }
 
 export class Reader {
@@ -105,12 +111,16 @@ export class Reader {
    * otherwise blocks until the store's thread responds.
    * @throws KvError CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE, INVALID_ARGUMENT
    */
-  get(key: Key): Uint8Array | undefined {
+  get(key: Key): Uint8Array | undefined;
+  get(key: Key, options?: object, list?: unknown): Uint8Array | undefined {
+    this.#checkNoOptions(options, list);
     return this.#read(key, 0, copyOfValue, valueOfRecord);
   }
 
   /** Like `get`, but also returns the key's metadata. */
-  getEntry(key: Key): KeyEntry | undefined {
+  getEntry(key: Key): KeyEntry | undefined;
+  getEntry(key: Key, options?: object, list?: unknown): KeyEntry | undefined {
+    this.#checkNoOptions(options, list);
     return this.#read(key, 0, entryOfMemtable, entryOfRecord);
   }
 
@@ -119,12 +129,14 @@ export class Reader {
    * from the store's thread on demand.
    * @throws KvError, with the same codes as `get`.
    */
-  scan(options: ReaderScanOptions = {}): IterableIterator<KeyEntry> {
-    return scanPages(this.#client, this.#handle.limits, options, () => this.#checkOpen().visibleRevision);
+  scan(...args: ReaderScanArguments): IterableIterator<KeyEntry> {
+    return scanPages(this.#client, this.#handle.limits, args, () => this.#checkOpen().visibleRevision);
   }
 
   /** Returns a snapshot at the current revision. */
-  snapshot(): ReaderSnapshot {
+  snapshot(): ReaderSnapshot;
+  snapshot(options?: object): ReaderSnapshot {
+    this.#checkNoOptions(options);
     return this.#snapshotAt(this.#checkOpen().visibleRevision);
   }
 
@@ -132,7 +144,9 @@ export class Reader {
    * Returns a snapshot at a past revision.
    * @throws KvError COMPACTED, FUTURE_REVISION, INVALID_ARGUMENT
    */
-  at(revision: number): ReaderSnapshot {
+  at(revision: number): ReaderSnapshot;
+  at(revision: number, options?: object, list?: unknown): ReaderSnapshot {
+    this.#checkNoOptions(options, list);
     checkRevision(revision, 'revision');
     const { visibleRevision, compactRevision } = this.#checkOpen();
     if (revision > visibleRevision) {
@@ -149,13 +163,21 @@ export class Reader {
    * Writes a key through the store's thread. One reader's writes execute in order.
    * @throws KvError, with the same codes as `Store.put`.
    */
-  put(key: Key, value: Value, options?: PutOptions): Promise<{ readonly revision: number }> {
-    return this.store.put(key, value, options);
+  put(
+    ...args: [key: Key, value: Value, options?: PutOptions | undefined]
+  ): Promise<{ readonly revision: number }> {
+    return this.store.put(...args);
   }
 
   /** Like `put`, but blocks until the write completes. */
-  putSync(key: Key, value: Value, options: ReaderPutOptions = {}): { readonly revision: number } {
+  putSync(
+    key: Key,
+    value: Value,
+    input: ReaderPutOptions = {},
+    extra?: never,
+  ): { readonly revision: number } {
     const { limits } = this.#handle;
+    const options = PUT_OPTIONS.check(input, limits.strict, extra);
     this.#checkOpen();
     checkKey(key, limits.maxKeyBytes);
     checkValue(value, limits.maxValueBytes);
@@ -166,8 +188,10 @@ export class Reader {
   /** Deletes a key and blocks until the write completes. */
   deleteSync(
     key: Key,
-    options: { readonly timeoutMs?: number | undefined } = {},
+    input: { readonly timeoutMs?: number | undefined } = {},
+    extra?: never,
   ): { readonly revision: number; readonly deleted: boolean } {
+    const options = DELETE_OPTIONS.check(input, this.#handle.limits.strict, extra);
     this.#checkOpen();
     const stored = new Uint8Array(this.#storedKey(key));
     const operation = { type: 'delete', key: stored, end: undefined, prevKv: false } as const;
@@ -191,12 +215,24 @@ export class Reader {
     return this.#view;
   }
 
+  /** `keys.map(snapshot.get)` passes an index and the list, which are no options. */
+  #checkNoOptions(options: object | undefined, list?: unknown): void {
+    if (options !== undefined && !Array.isArray(list))
+      READ_OPTIONS.check(options, this.#handle.limits.strict);
+  }
+
   #snapshotAt(revision: number): ReaderSnapshot {
     return {
       revision,
-      get: (key) => this.#read(key, revision, copyOfValue, valueOfRecord),
-      getEntry: (key) => this.#read(key, revision, entryOfMemtable, entryOfRecord),
-      scan: (options = {}) => scanPages(this.#client, this.#handle.limits, options, () => revision),
+      get: (key, options?: object, list?: unknown) => {
+        this.#checkNoOptions(options, list);
+        return this.#read(key, revision, copyOfValue, valueOfRecord);
+      },
+      getEntry: (key, options?: object, list?: unknown) => {
+        this.#checkNoOptions(options, list);
+        return this.#read(key, revision, entryOfMemtable, entryOfRecord);
+      },
+      scan: (...args) => scanPages(this.#client, this.#handle.limits, args, () => revision),
     };
   }
 

@@ -3,25 +3,21 @@
  *
  * Invariant: all pages of a scan are read at the same revision.
  */
-import { rangeOf } from '../client/requests/key_range.ts';
-import type { Key, KeyEntry } from '../client/types/store_types.ts';
-import { KvError } from '../errors.ts';
+import { KnownOptions } from '../client/requests/known_options.ts';
+import { SCAN_VIEW, SELECTION } from '../client/requests/option_names.ts';
+import { readArguments, type ScanPlan, scanPlan } from '../client/requests/ranges.ts';
+import type { Key, KeyEntry, KeySelection, ScanView } from '../client/types/store_types.ts';
 import { keyAfter, type StoredRecord } from '../record.ts';
 import type { ScanPageRequest } from '../wire/messages/messages.ts';
 import type { ReaderLimits } from './mailbox.ts';
 import type { MailboxClient } from './mailbox_client.ts';
 
-export interface ReaderScanOptions {
-  /** Inclusive lower bound. If `prefix` is also set, the scan starts at the greater of the two. */
-  readonly start?: Key | undefined;
-  /** Exclusive upper bound. */
-  readonly end?: Key | undefined;
-  readonly prefix?: Key | undefined;
-  readonly reverse?: boolean | undefined;
-  readonly limit?: number | undefined;
-  readonly keysOnly?: boolean | undefined;
-}
+export interface ReaderScanOptions extends KeySelection, ScanView {}
+export type ReaderScanArguments =
+  | [options?: ReaderScanOptions | Key | undefined]
+  | [prefix: Key, options: Omit<ReaderScanOptions, 'key' | 'prefix'>];
 
+const SCAN_OPTIONS = new KnownOptions<ReaderScanOptions>("a reader's scan", { ...SELECTION, ...SCAN_VIEW });
 const PAGE_RECORDS = 500;
 /** Sized so that a page fits the reply ring, unless individual values are large. */
 const PAGE_BYTES = 64 * 1024;
@@ -47,26 +43,20 @@ export function toKeyEntry(record: StoredRecord): KeyEntry {
 export function scanPages(
   client: MailboxClient,
   limits: ReaderLimits,
-  options: ReaderScanOptions,
+  args: ReaderScanArguments,
   revision: () => number,
 ): IterableIterator<KeyEntry> {
-  const { limit = Number.POSITIVE_INFINITY } = options;
-  if (!(limit >= 0) || (limit !== Number.POSITIVE_INFINITY && !Number.isSafeInteger(limit))) {
-    throw new KvError('INVALID_ARGUMENT', `limit is ${limit}, allowed: whole numbers from 0`);
-  }
-  const range = rangeOf(options, limits.maxKeyBytes);
-  return iterateEntries(client, limits.requestTimeoutMs, range, options, limit, revision);
+  const options = readArguments<ReaderScanOptions>(SCAN_OPTIONS, args, limits.strict);
+  return iterateEntries(client, limits.requestTimeoutMs, scanPlan(options, limits.maxKeyBytes), revision);
 }
 
 function* iterateEntries(
   client: MailboxClient,
   timeoutMs: number,
-  range: { readonly start: Uint8Array; readonly end: Uint8Array } | undefined,
-  { reverse = false, keysOnly = false }: ReaderScanOptions,
-  limit: number,
+  { range, reverse, keysOnly, limit, select, recordsToRead }: ScanPlan,
   revision: () => number,
 ): Generator<KeyEntry, void, undefined> {
-  if (range === undefined || limit === 0) return;
+  if (range === undefined) return;
   let left = limit;
   let request: ScanPageRequest = {
     ...range,
@@ -79,9 +69,10 @@ function* iterateEntries(
     maxBytes: PAGE_BYTES,
   };
   for (;;) {
-    const page = client.scan({ ...request, limit: Math.min(left, PAGE_RECORDS) }, timeoutMs);
-    for (const record of page.records) yield toKeyEntry(record);
-    left -= page.records.length;
+    const page = client.scan({ ...request, limit: Math.min(recordsToRead(left), PAGE_RECORDS) }, timeoutMs);
+    const records = select(page.records, left);
+    for (const record of records) yield toKeyEntry(record);
+    left -= records.length;
     const last = page.records.at(-1);
     if (!page.more || left === 0 || last === undefined) return;
     request = reverse ? { ...request, end: last.key } : { ...request, start: keyAfter(last.key) };

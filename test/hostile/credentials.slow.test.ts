@@ -86,7 +86,8 @@ const PERMISSION_CASES: readonly Row<TestRequest>[] = [
   ['to read a prefix that is shorter than its own', ['GET /v1/kv?prefix=app'], DENIED],
   ['to read from its own keys on', ['GET /v1/kv?start=app/&end=b'], DENIED],
   ['to read the past', ['GET /v1/kv/a?revision=2'], DENIED],
-  ['to go out of its prefix', ['GET /v1/kv/app/../a?key=a'], '404 NOT_FOUND'],
+  ['to go out of its prefix', ['GET /v1/kv/app/../a'], '404 NOT_FOUND'],
+  ['to name a second key', ['GET /v1/kv/app/a?key=a'], '400 INVALID_ARGUMENT'],
   ['to watch it', ['GET /v1/watch?key=a'], DENIED],
   [
     'to compare it',

@@ -181,6 +181,7 @@ export const LAYERS: readonly Layer[] = [
     paths: ['src/otel.ts', 'src/observability/tracing/otel_tracer.ts'],
     mayImport: [
       'src/observability/tracing/',
+      'src/client/requests/known_options.ts',
       'src/ports.ts',
       'src/real_ports.ts',
       'src/foundation/version.ts',
@@ -248,6 +249,7 @@ export const LAYERS: readonly Layer[] = [
       // building.
       'src/client/increment.ts',
       'src/client/requests/key_range.ts',
+      'src/client/requests/known_options.ts',
       'src/client/locks/lease_keeper.ts',
       'src/client/requests/operations.ts',
       'src/client/requests/txn_form.ts',

@@ -64,6 +64,8 @@ export interface EtcdDoorOptions {
   readonly metrics?: (() => string) | undefined;
   /** The node's lifecycle state for health probes. Default: started. */
   readonly life?: NodeLifecycle | undefined;
+  /** Refuses unknown fields of JSON requests instead of warning of them. */
+  readonly strict?: boolean | undefined;
   /** Default: listen on TCP. */
   readonly listen?: Listen | undefined;
   readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
@@ -123,6 +125,7 @@ export class EtcdDoor {
     };
     const httpHandler = gateway({
       service,
+      strict: options.strict,
       metrics: options.metrics,
       life: options.life,
       methods,

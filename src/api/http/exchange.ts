@@ -15,6 +15,8 @@ export interface HttpRequest {
   /** The URL path without the query string. */
   readonly path: string;
   readonly query: URLSearchParams;
+  /** The query string as it was sent, if there is one. */
+  readonly search?: string | undefined;
   /** Returns a header's value, or undefined if it is absent. `name` must be lower case. */
   header(name: string): string | undefined;
   /** The fully buffered request body. */
@@ -77,8 +79,9 @@ export interface Http1Options {
   readonly ids: RequestIds;
 }
 
-export function splitUrl(url: string): Pick<HttpRequest, 'path' | 'query'> {
+export function splitUrl(url: string): Pick<HttpRequest, 'path' | 'query' | 'search'> {
   const at = url.indexOf('?');
-  if (at < 0) return { path: url, query: NO_QUERY };
-  return { path: url.slice(0, at), query: new URLSearchParams(url.slice(at + 1)) };
+  if (at < 0) return { path: url, query: NO_QUERY, search: undefined };
+  const search = url.slice(at + 1);
+  return { path: url.slice(0, at), query: new URLSearchParams(search), search };
 }

@@ -18,10 +18,26 @@ const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
 const QUEUE_BYTES = 1024 * 1024;
+const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 const NO_BODY = Buffer.alloc(0);
 
 export function http1Server(options: Http1Options): Http1 {
   return new Http1Server(options);
+}
+
+/**
+ * Splits a target in absolute form, whose authority replaces the Host header (RFC 9112, section 3.2.2). A
+ * target that matches neither that header nor this port is meant for another server, and matches no route.
+ */
+function absoluteTarget({
+  url = '',
+  headers,
+  socket,
+}: IncomingMessage): { authority: string; url: string } | undefined {
+  const [, authority, rest = ''] = ABSOLUTE_TARGET.exec(url) ?? [];
+  if (authority === undefined) return undefined;
+  const isOwn = authority === headers.host || authority.endsWith(`:${socket.localPort}`);
+  return isOwn ? { authority, url: rest } : undefined;
 }
 
 class Http1Server implements Http1 {
@@ -82,7 +98,9 @@ class Http1Server implements Http1 {
     if (this.#closeRequested.has(request.socket)) response.setHeader('connection', 'close');
     // Ignore the error here, because the response is notified too.
     request.on('error', () => undefined);
+    const absolute = absoluteTarget(request);
     const header = (name: string): string | undefined => {
+      if (absolute !== undefined && name === 'host') return absolute.authority;
       const value = request.headers[name];
       return Array.isArray(value) ? value[0] : value;
     };
@@ -91,7 +109,7 @@ class Http1Server implements Http1 {
       this.#options.handler(
         {
           method: request.method ?? '',
-          ...splitUrl(request.url ?? ''),
+          ...splitUrl(absolute?.url ?? request.url ?? ''),
           header,
           body,
           reachedAt: request.socket.localAddress,

@@ -63,7 +63,9 @@ class Exchange implements StreamReceiver {
     const body = Buffer.concat(this.#parts);
     this.#release();
     const { method, path, fields } = this.#head;
-    const header = (name: string): string | undefined => findHeader(fields, name);
+    // `:authority` takes the place of Host (RFC 9113, section 8.3.1).
+    const header = (name: string): string | undefined =>
+      (name === 'host' ? findHeader(fields, ':authority') : undefined) ?? findHeader(fields, name);
     const context = ids.contextOf(header);
     handler(
       { method, ...splitUrl(path), header, body, reachedAt, remote, room, context },

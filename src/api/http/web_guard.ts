@@ -27,6 +27,8 @@ export interface WebGuardOptions {
 const ANY = '*';
 /** Matches an IPv4 address, or an IPv6 address without brackets. */
 const IP_ADDRESS = /^[\d.]+$|:/;
+/** PowerShell also calls itself Mozilla. */
+const BROWSER_AGENT = /^Mozilla\/(?!.*PowerShell\/)/;
 const MAX_AGE_SECONDS = '600';
 
 export function withOriginGuard(handler: HttpHandler, options: WebGuardOptions): HttpHandler {
@@ -70,9 +72,7 @@ function rejectionReason(
     return `web pages${origin === undefined ? '' : ` of ${origin}`} may not use this port: server.allowedOrigins allows them`;
   if (authority === undefined) return undefined;
   const isBrowser =
-    origin !== undefined ||
-    site !== undefined ||
-    request.header('user-agent')?.startsWith('Mozilla/') === true;
+    origin !== undefined || site !== undefined || BROWSER_AGENT.test(request.header('user-agent') ?? '');
   const host = hostOf(authority);
   if (!isBrowser || isKnownHost(host)) return undefined;
   return `this node is not known as ${host}: server.allowedHosts names it`;

@@ -7,7 +7,14 @@ import * as z from 'zod';
 import { VERSION } from '../../foundation/version.ts';
 import { COMPONENTS, Problem } from './routing/components.ts';
 import { IDEMPOTENCY_HEADER } from './routing/idempotency_key.ts';
-import { BYTES_TYPE, JSON_TYPE, type ResponseSpec, type Route, type Shape } from './routing/route.ts';
+import {
+  BYTES_TYPE,
+  COMMON_QUERY,
+  JSON_TYPE,
+  type ResponseSpec,
+  type Route,
+  type Shape,
+} from './routing/route.ts';
 
 type Json = Readonly<Record<string, unknown>>;
 
@@ -53,7 +60,7 @@ function operationOf(route: Route): Json {
     summary,
     parameters: [
       ...parametersIn('path', path),
-      ...parametersIn('query', query),
+      ...parametersIn('query', { ...query, ...COMMON_QUERY }),
       ...parametersIn('header', header),
       ...keyed,
     ],

@@ -5,7 +5,7 @@
  * in one response, whose size the server limits.
  */
 import type { Command } from 'commander';
-import type { Key, KeyEntry, RangeOptions, RangeView, Store } from '../../client/types/store_types.ts';
+import type { CountOptions, Key, KeyEntry, RangeView, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { note, parseKeyArgument, print, printJson } from '../terminal/output.ts';
@@ -39,7 +39,7 @@ const SORT_TARGETS: Readonly<Record<string, NonNullable<RangeView['sortTarget']>
 
 export function addRangeCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
-  const showEntries = (store: Store, span: RangeOptions, flags: ScanFlags): Promise<void> =>
+  const showEntries = (store: Store, span: CountOptions, flags: ScanFlags): Promise<void> =>
     printEntries(readEntries(store, span, flags), globals());
 
   withRangeFlags(program.command('scan'))
@@ -94,7 +94,7 @@ function withRangeFlags(command: Command): Command {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function parseRangeFlags(prefix: string | undefined, flags: RangeFlags): RangeOptions {
+function parseRangeFlags(prefix: string | undefined, flags: RangeFlags): CountOptions {
   const key = (argument: string | undefined): Key | undefined =>
     argument === undefined ? undefined : parseKeyArgument(argument);
   return { ...readOptions(flags), prefix: key(prefix), start: key(flags.start), end: key(flags.end) };
@@ -102,7 +102,7 @@ function parseRangeFlags(prefix: string | undefined, flags: RangeFlags): RangeOp
 
 async function* readEntries(
   store: Store,
-  span: RangeOptions,
+  span: CountOptions,
   flags: ScanFlags,
 ): AsyncGenerator<KeyEntry<Uint8Array | undefined>, void, undefined> {
   const { reverse = false, keysOnly = false } = flags;

@@ -49,6 +49,10 @@ export async function contend(
 ): Promise<HeldEntry> {
   source.checkOpen();
   if (options.timeoutMs !== Number.POSITIVE_INFINITY) checkTtl(options.timeoutMs, 'timeoutMs');
+  if (options.lease && options.lease.ttlMs !== (options.ttlMs ?? options.lease.ttlMs)) {
+    const message = `ttlMs is ${options.ttlMs}, but the lease has ${options.lease.ttlMs}: remove ttlMs or lease`;
+    throw new KvError('INVALID_ARGUMENT', message);
+  }
   const backoff = new WaitDeadline(source.ports, options.timeoutMs, options.signal);
   try {
     checkSignal(backoff.signal);

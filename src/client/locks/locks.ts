@@ -11,7 +11,9 @@ import {
 import { observeLeader } from '../../recipes/observe.ts';
 import type { StoredRecord } from '../../record.ts';
 import { storedKeyOf } from '../requests/key_range.ts';
+import { withDeferredError } from '../requests/known_options.ts';
 import { type EntryCodec, type StoreLimits, valueBytes } from '../requests/operations.ts';
+import { OPTIONS } from '../requests/option_names.ts';
 import type { ContendOptions, Election, ElectionLeader, Leadership, Lock } from '../types/lock_types.ts';
 import type { CallOptions, Key } from '../types/store_types.ts';
 import { type ContenderDeps, contend, type HeldEntry } from './contender.ts';
@@ -31,10 +33,13 @@ export async function acquireLock(
   deps: ContenderDeps,
   limits: StoreLimits,
   name: Key,
-  options: ContendOptions = NO_OPTIONS,
+  input: ContendOptions = NO_OPTIONS,
+  extra?: unknown,
 ): Promise<Lock> {
+  const options = OPTIONS.lock.check(input, limits.strict, extra);
   const held = await contend(deps, queueForName(name, limits), NO_BYTES, options);
-  const release = (callOptions?: CallOptions): Promise<void> => held.releaseEntry(callOptions);
+  const release = async (given = NO_OPTIONS, more?: unknown): Promise<void> =>
+    held.releaseEntry(OPTIONS.release.check(given, limits.strict, more));
   return Object.assign(held, { release });
 }
 
@@ -51,24 +56,29 @@ export class QueueElection<In, Out> implements Election<In, Out> {
     this.#queue = queueForName(name, limits);
   }
 
-  async campaign(value: In, options: ContendOptions = NO_OPTIONS): Promise<Leadership<In>> {
+  async campaign(value: In, input: ContendOptions = NO_OPTIONS, extra?: unknown): Promise<Leadership<In>> {
+    const { strict } = this.#limits;
+    const options = OPTIONS.campaign.check(input, strict, extra);
     const held = await contend(this.#deps, this.#queue, this.#encodeValue(value), options);
     return Object.assign(held, {
-      proclaim: (next: In, callOptions?: CallOptions) => this.#proclaim(held, next, callOptions),
-      resign: (callOptions?: CallOptions) => held.releaseEntry(callOptions),
+      proclaim: async (next: In, given = NO_OPTIONS, more?: unknown) =>
+        this.#proclaim(held, next, OPTIONS.proclaim.check(given, strict, more)),
+      resign: async (given = NO_OPTIONS, more?: unknown) =>
+        held.releaseEntry(OPTIONS.resign.check(given, strict, more)),
     });
   }
 
-  async leader(options: CallOptions = NO_OPTIONS): Promise<ElectionLeader<Out> | undefined> {
+  async leader(input = NO_OPTIONS, extra?: unknown): Promise<ElectionLeader<Out> | undefined> {
+    const options = OPTIONS.leader.check(input, this.#limits.strict, extra);
     const { record } = await readQueueHead(recipeStore(this.#deps.source, options), this.#queue);
     return record === undefined ? undefined : this.#toLeader(record);
   }
 
-  async *observe({
-    signal: given,
-  }: {
-    readonly signal?: AbortSignal | undefined;
-  } = {}): AsyncGenerator<ElectionLeader<Out>, void, undefined> {
+  observe(options = NO_OPTIONS, extra?: unknown): AsyncIterable<ElectionLeader<Out>> {
+    return withDeferredError(() => this.#observe(OPTIONS.observe.check(options, this.#limits.strict, extra)));
+  }
+
+  async *#observe({ signal: given }: CallOptions): AsyncGenerator<ElectionLeader<Out>, void, undefined> {
     const { source } = this.#deps;
     source.checkOpen();
     const { signal: closed } = source.closeController;
@@ -78,7 +88,7 @@ export class QueueElection<In, Out> implements Election<In, Out> {
     }
   }
 
-  async #proclaim(held: HeldEntry, value: In, options: CallOptions = NO_OPTIONS): Promise<void> {
+  async #proclaim(held: HeldEntry, value: In, options: CallOptions): Promise<void> {
     checkSignal(held.signal);
     const { done } = await setEntryValue(
       recipeStore(this.#deps.source, options),

@@ -85,11 +85,11 @@ function withSpaceByte(key: Key): Uint8Array {
 }
 
 /** The names of all bounds. */
-export const BOUNDS = ['prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'] as const;
+const BOUNDS = ['prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'] as const;
 
-/** Whether any bound is given. */
-export function hasBounds(bounds: KeyBounds): boolean {
-  return BOUNDS.some((name) => bounds[name] !== undefined);
+/** Whether a key or any bound is given. */
+export function hasSelection(selection: KeySelection): boolean {
+  return selection.key !== undefined || BOUNDS.some((name) => selection[name] !== undefined);
 }
 
 const boundAt = (bound: Key | undefined): Uint8Array | undefined =>
@@ -125,13 +125,23 @@ export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | u
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
 export function keysOf(selection: KeySelection, maxKeyBytes: number): SelectedKeys | undefined {
-  const { key } = selection;
+  const { key, end } = selection;
   if (key === undefined) {
     const range = rangeOf(selection, maxKeyBytes);
     return range === undefined ? undefined : { key: range.start, end: range.end };
   }
-  if (hasBounds(selection)) {
-    throw new KvError('INVALID_ARGUMENT', 'either a key is named, or a range');
-  }
-  return { key: storedKeyOf(key, maxKeyBytes), end: undefined };
+  const other = BOUNDS.find((name) => name !== 'end' && selection[name] !== undefined);
+  if (other !== undefined)
+    throw new KvError('INVALID_ARGUMENT', `either a key is named, or a range: remove key or ${other}`);
+  if (end === undefined) return { key: storedKeyOf(key, maxKeyBytes), end: undefined };
+  const range = keysOf({ start: key, end }, maxKeyBytes);
+  if (range !== undefined) return range;
+  // etcd gives an end of '' or '\0' a special meaning, which an empty answer would hide.
+  throw new KvError('INVALID_ARGUMENT', 'the range from key to end is empty; { start } has no upper bound');
+}
+
+/** Like `keysOf`, but a single key becomes a range. */
+export function selectedRange(selection: KeySelection, maxKeyBytes: number): StoredRange | undefined {
+  const keys = keysOf(selection, maxKeyBytes);
+  return keys === undefined ? undefined : { start: keys.key, end: keys.end ?? keyAfter(keys.key) };
 }

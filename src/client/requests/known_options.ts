@@ -1,90 +1,196 @@
 /**
- * Catches option mistakes by plain JavaScript callers. Otherwise a misspelled bound would select all keys,
- * and a misnamed TTL would be ignored.
+ * Checks the options of a call, so that none is dropped in silence. Otherwise a misspelled bound would select
+ * all keys, and a misnamed TTL or condition would be ignored.
  *
- * Rejects non-object arguments, near misses of valid names, and the names that other stores use for the same
- * option. Other unknown properties are ignored, because callers may pass their own objects.
- *
- * Invariant: checking a valid name allocates nothing.
+ * A name that the call does not know is refused if it is in the vocabulary (vocabulary.ts) or is a near miss
+ * of a valid name. Callers may pass their own objects, so any other name only causes one process warning,
+ * unless the store is strict.
  */
-import { KvError } from '../../errors.ts';
+import { invalidArgument, type KvError } from '../../errors.ts';
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
+import { synonymsOf } from './vocabulary.ts';
 
-/** Maps other stores' option names to the equivalent name here, with an optional hint. */
-const FOREIGN_NAMES: Readonly<Record<string, readonly [name: string, hint?: string]>> = {
-  ttl: ['ttlMs', 'in milliseconds'],
-  ex: ['ttlMs', 'in milliseconds'],
-  px: ['ttlMs'],
-  expire: ['ttlMs', 'in milliseconds from now'],
-  expires: ['ttlMs', 'in milliseconds from now'],
-  expiresIn: ['ttlMs', 'in milliseconds'],
-  maxAge: ['ttlMs', 'in milliseconds'],
-  expiration: ['ttlMs', 'in milliseconds from now'],
-  leaseId: ['lease'],
-  timeout: ['timeoutMs', 'in milliseconds'],
-  if: ['compare'],
-  when: ['compare'],
-  success: ['then'],
-  failure: ['else'],
-  from: ['start'],
-  to: ['end'],
-  min: ['start'],
-  max: ['end'],
-  rangeEnd: ['end'],
-  range_end: ['end'],
-  startRevision: ['fromRevision'],
-  start_revision: ['fromRevision'],
-  since: ['fromRevision'],
-  rev: ['revision'],
-  count: ['limit'],
-  take: ['limit'],
-  values: ['keysOnly', 'true for keys without values'],
-  op: ['type'],
-  dir: ['path'],
-  directory: ['path'],
-  location: ['path'],
-  hosts: ['endpoints'],
-  servers: ['endpoints'],
-  username: ['user'],
+export interface ValueRule {
+  /** The allowed values, for error messages. */
+  readonly allowed: string;
+  accepts(value: unknown): boolean;
+}
+/** A rule for every property of `T`, so an option without a rule does not compile. */
+export type Rules<T> = Readonly<Record<keyof T, ValueRule>>;
+
+/** For a value that is validated where it is used. */
+export const ANY: ValueRule = { allowed: 'any value', accepts: () => true };
+
+const HINTS: Readonly<Record<string, string>> = {
+  ttlMs: ', in milliseconds',
+  timeoutMs: ', in milliseconds',
+  keysOnly: ', true for keys without values',
 };
+/** These default to false wherever they exist, so `false` asks for nothing. */
+const OFF_BY_DEFAULT = ['reverse', 'keysOnly', 'countOnly', 'withTotal', 'prevKv', 'readOnly', 'strict'];
+/** A shorter name, such as the `t` that defeats HTTP caches, is one edit away from too many others. */
+const MIN_MISSPELLED_LENGTH = 3;
+/** Remote clients choose names too, so their number and length are bounded. */
+const MAX_WARNED_NAMES = 1_000;
+const MAX_NAME_LENGTH = 64;
+const warnedNames = new Set<string>();
 
-export class KnownOptions {
+export class KnownOptions<T extends object = object> {
+  readonly names: readonly string[];
   readonly #call: string;
-  readonly #names: readonly string[];
+  readonly #rules: ReadonlyMap<string, ValueRule>;
 
-  /** @param call The call's name in error messages. */
-  constructor(call: string, names: readonly string[]) {
+  /**
+   * @param call The call's name in messages.
+   * @param rules A plain list of names leaves all values to the caller.
+   */
+  constructor(call: string, rules: Rules<T> | readonly string[]) {
     this.#call = call;
-    this.#names = names;
+    this.#rules = new Map(Array.isArray(rules) ? rules.map((name) => [name, ANY]) : Object.entries(rules));
+    this.names = [...this.#rules.keys()];
   }
 
-  /** @throws KvError INVALID_ARGUMENT */
-  check(options: object): void {
-    if (typeof options !== 'object' || options === null) throw this.#notAnObjectError(options);
-    for (const name in options) if (!this.#knows(name)) this.#checkName(name, options);
+  /**
+   * Returns the options as a plain object, which a spread copies whole.
+   * @param extra The argument after the options, which no call takes.
+   * @throws KvError INVALID_ARGUMENT
+   */
+  check<O extends object>(options: O, strict: boolean | undefined, extra?: unknown): O {
+    if (typeof options !== 'object' || options === null) throw this.#notOptionsError(options);
+    if (extra !== undefined)
+      throw invalidArgument(`${this.#call} has an argument too many: pass all options in one object`);
+    return this.#isPlainAndValid(options) ? options : this.#knownPart(options, strict);
   }
 
-  /** Property names compare by identity and the usual ones come first, so a loop is faster than a set. */
-  #knows(name: string): boolean {
-    const names = this.#names;
-    for (let i = 0; i < names.length; i++) if (names[i] === name) return true;
-    return false;
+  /**
+   * Refuses or warns of a name that the call does not know.
+   * @throws KvError INVALID_ARGUMENT
+   */
+  checkName(name: string, value: unknown, strict: boolean | undefined): void {
+    if (value === undefined || this.#rules.has(name)) return;
+    if (value === false && OFF_BY_DEFAULT.includes(name)) return;
+    const synonyms = synonymsOf(name);
+    const meant =
+      synonyms?.words.find((word) => this.#rules.has(word)) ??
+      (name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(name, this.names));
+    const shown = JSON.stringify(name.slice(0, MAX_NAME_LENGTH)).slice(1, -1);
+    const problem = `${this.#call} knows no ${shown}`;
+    if (meant !== undefined) throw invalidArgument(`${problem}: ${meant} is meant${HINTS[meant] ?? ''}`);
+    if (synonyms === undefined && !strict) warnOnce(shown, problem);
+    else {
+      const remedy = synonyms?.remedy === undefined ? '' : `; ${synonyms.remedy}`;
+      throw invalidArgument(`${problem}, allowed: ${this.names.join(', ') || 'none'}${remedy}`);
+    }
   }
 
-  #notAnObjectError(value: unknown): KvError {
-    const kind = value === null ? 'null' : `a ${typeof value}`;
-    return new KvError(
-      'INVALID_ARGUMENT',
-      `${this.#call} takes an object with ${this.#names.join(', ')}; this is ${kind}`,
-    );
+  #isPlainAndValid(options: object): boolean {
+    if (Object.getPrototypeOf(options) !== Object.prototype) return false;
+    let count = 0;
+    for (const name in options) {
+      const rule = this.#rules.get(name);
+      if (rule === undefined || (rule !== ANY && !isAllowed(rule, Reflect.get(options, name)))) return false;
+      count++;
+    }
+    return count === Object.getOwnPropertyNames(options).length;
   }
 
-  #checkName(name: string, options: object): void {
-    if (Reflect.get(options, name) === undefined) return;
-    const [elsewhere = '', hint] = Object.hasOwn(FOREIGN_NAMES, name) ? FOREIGN_NAMES[name]! : [];
-    const suggestion = this.#knows(elsewhere) ? elsewhere : findSimilarWord(name, this.#names);
-    if (suggestion === undefined) return;
-    const more = suggestion === elsewhere && hint !== undefined ? `, ${hint}` : '';
-    throw new KvError('INVALID_ARGUMENT', `${this.#call} knows no ${name}: ${suggestion} is meant${more}`);
+  /** Also sees inherited and non-enumerable properties, such as the getters of a class. */
+  #knownPart<O extends object>(options: O, strict: boolean | undefined): O {
+    if (Symbol.iterator in options || NOT_OPTIONS.some((type) => options instanceof type))
+      throw this.#notOptionsError(options);
+    for (let owner = options; !isRootPrototype(owner); owner = Object.getPrototypeOf(owner)) {
+      for (const [name, property] of Object.entries(Object.getOwnPropertyDescriptors(owner))) {
+        const isMethod = !property.enumerable && typeof property.value === 'function';
+        if (isMethod || this.#rules.has(name)) continue;
+        // An unrelated getter may throw or have side effects, so it is not called.
+        const isUnrelated = property.get !== undefined && synonymsOf(name) === undefined;
+        this.checkName(name, isUnrelated || Reflect.get(options, name), strict);
+      }
+    }
+    const known: Record<string, unknown> = {};
+    for (const [name, rule] of this.#rules) {
+      const value: unknown = Reflect.get(options, name);
+      if (!isAllowed(rule, value))
+        throw invalidArgument(`${name} of ${this.#call} is ${describe(value)}, allowed: ${rule.allowed}`);
+      if (value !== undefined) known[name] = value;
+    }
+    return known as O;
   }
+
+  #notOptionsError(value: unknown): KvError {
+    const takes = this.names.length === 0 ? 'no options' : `an object with ${this.names.join(', ')}`;
+    return invalidArgument(`${this.#call} takes ${takes}; this is ${kindOf(value)}`);
+  }
+}
+
+/** The options of each parameter of a method, or undefined for a parameter that is no object. */
+export type Signature = readonly (KnownOptions | undefined)[];
+
+/**
+ * Returns an object with the methods of `target`, which check their arguments first. The last parameter of
+ * each may be omitted.
+ */
+export function withCheckedArguments<T extends Record<keyof T, (...args: never[]) => Promise<unknown>>>(
+  target: T,
+  signatures: Readonly<Record<keyof T, Signature>>,
+  strict: boolean | undefined,
+): T {
+  const checked: Partial<Record<keyof T, unknown>> = {};
+  for (const method in signatures) {
+    const signature: Signature = signatures[method];
+    checked[method] = (...args: object[]): Promise<unknown> => {
+      try {
+        for (const [at, known] of signature.entries()) {
+          if (known === undefined) continue;
+          const isOmitted = args[at] === undefined && at === signature.length - 1;
+          args[at] = known.check(isOmitted ? {} : args[at]!, strict, args[signature.length]);
+        }
+        return Reflect.apply(target[method], target, args);
+      } catch (error) {
+        return Promise.reject(error);
+      }
+    };
+  }
+  return checked as T;
+}
+
+/** Opens a stream now. An error is thrown by the first `next()`, like every other error of the stream. */
+export function withDeferredError<T>(open: () => AsyncIterable<T>): AsyncIterable<T> {
+  try {
+    return open();
+  } catch (error) {
+    return (async function* () {
+      yield await Promise.reject<T>(error);
+    })();
+  }
+}
+
+/** Objects that are passed in place of an option, such as a signal without `{ signal }`. */
+const NOT_OPTIONS = [AbortSignal, Date, RegExp, Promise, URL, ArrayBuffer];
+
+const isAllowed = (rule: ValueRule, value: unknown): boolean => value === undefined || rule.accepts(value);
+
+/** Also recognizes the `Object.prototype` of another realm, as in a test runner's sandbox. */
+const isRootPrototype = (owner: object | null): boolean =>
+  owner === null || Object.hasOwn(owner, 'isPrototypeOf');
+
+function kindOf(value: unknown): string {
+  if (value === null || value === undefined) return String(value);
+  return typeof value === 'object' ? `an instance of ${value.constructor?.name}` : `a ${typeof value}`;
+}
+
+function describe(value: unknown): string {
+  if (typeof value === 'string') return JSON.stringify(value.slice(0, MAX_NAME_LENGTH));
+  return typeof value === 'number' || typeof value === 'boolean' ? String(value) : kindOf(value);
+}
+
+function warnOnce(name: string, problem: string): void {
+  if (warnedNames.has(name) || warnedNames.size >= MAX_WARNED_NAMES) return;
+  warnedNames.add(name);
+  const isLast = warnedNames.size === MAX_WARNED_NAMES;
+  const more = isLast ? `; no more than ${MAX_WARNED_NAMES} names are reported` : '';
+  process.emitWarning(`${problem} and ignores it; strict: true refuses unknown options${more}`, {
+    type: 'KvorumWarning',
+    code: 'KVORUM_UNKNOWN_OPTION',
+  });
 }

@@ -13,12 +13,15 @@ import { compareKeys, type StoredRecord } from '../../record.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
 import type { BatchOperation, Key, KeyEntry, PutOptions, Value } from '../types/store_types.ts';
 import { storedKeyOf } from './key_range.ts';
-import { OPERATIONS } from './option_names.ts';
+import type { KnownOptions } from './known_options.ts';
+import { BATCH_OPERATIONS } from './option_names.ts';
 
 export interface StoreLimits {
   readonly maxKeyBytes: number;
   readonly maxValueBytes: number;
   readonly maxTxnOperations: number;
+  /** Refuses unknown options instead of warning of them. */
+  readonly strict?: boolean | undefined;
 }
 
 /** Converts a store's values to and from bytes, and its stored keys to the caller's key type. */
@@ -89,6 +92,7 @@ export function batchOperations<In>(
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): Operation[] {
+  if (!Array.isArray(operations)) throw new KvError('INVALID_ARGUMENT', 'batch takes an array of operations');
   checkCount(operations.length, limits);
   const converted: (PutOp | DeleteOp)[] = [];
   for (let i = 0; i < operations.length; i++) converted.push(batchOperation(operations[i]!, form, limits));
@@ -142,16 +146,15 @@ export function checkCount(count: number, limits: StoreLimits): void {
 }
 
 function batchOperation<In>(
-  operation: BatchOperation<In>,
+  input: BatchOperation<In>,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp | DeleteOp {
-  OPERATIONS[operation.type]?.check(operation);
+  const operation = checkedOperation(input, BATCH_OPERATIONS, limits);
   if (operation.type === 'delete') {
     const key = storedKeyOf(operation.key, limits.maxKeyBytes);
     return { type: 'delete', key, end: undefined, prevKv: false };
   }
-  if (operation.type !== 'put') throw unknownType(operation);
   return putOperation(operation, form, limits);
 }
 
@@ -185,8 +188,16 @@ export function touchOperation(key: Key, ttlMs: number, limits: StoreLimits): To
   return { type: 'touch', key: storedKeyOf(key, limits.maxKeyBytes), ttlMs: checkTtl(ttlMs) };
 }
 
-export function unknownType(operation: { readonly type: unknown }): KvError {
-  return new KvError('INVALID_ARGUMENT', `unknown operation ${String(operation.type)}`);
+/** @throws KvError INVALID_ARGUMENT for an unknown type, or a field that the type does not have */
+export function checkedOperation<O extends { readonly type: string }>(
+  operation: O,
+  types: ReadonlyMap<string, KnownOptions>,
+  { strict }: StoreLimits,
+): O {
+  const known = types.get(operation?.type);
+  if (known !== undefined) return known.check(operation, strict);
+  const allowed = [...types.keys()].join(', ');
+  throw new KvError('INVALID_ARGUMENT', `unknown operation ${String(operation?.type)}, allowed: ${allowed}`);
 }
 
 /** @throws KvError INVALID_ARGUMENT, VALUE_TOO_LARGE */

@@ -1,77 +1,170 @@
-/** The valid option names of every public call, checked by known_options.ts. Add each new option here. */
-import { BOUNDS } from './key_range.ts';
-import { KnownOptions } from './known_options.ts';
+/**
+ * The options of every public call of a store, checked by known_options.ts. Each table is typed by the
+ * call's options, so a new option or method does not compile without its entry.
+ */
+import type { GrantKeys, StoreAuth } from '../types/auth_types.ts';
+import type { GrantOptions, StoreLeases } from '../types/lease_types.ts';
+import type { ContendOptions } from '../types/lock_types.ts';
+import type { QuotaSettings, StoreAlarm, StoreMaintenance } from '../types/maintenance_types.ts';
+import type {
+  BatchOperation,
+  CallOptions,
+  CountOptions,
+  IncrementOptions,
+  KeySelection,
+  PutOptions,
+  RangeOptions,
+  RangeView,
+  ReadCallOptions,
+  RevisionFilters,
+  ScanOptions,
+  ScanView,
+  TxnCompare,
+  TxnOperation,
+  TxnRequest,
+  WatchOptions,
+} from '../types/store_types.ts';
+import { ANY, KnownOptions, type Rules, type Signature, type ValueRule } from './known_options.ts';
 
-const CALL = ['signal', 'timeoutMs'];
-const READ = [...CALL, 'level', 'revision', 'atTimeMs'];
-const VIEW = [
-  ...['limit', 'sortTarget', 'sortOrder', 'keysOnly', 'withTotal', 'counted', 'countOnly'],
-  ...['minModRevision', 'maxModRevision', 'minCreateRevision', 'maxCreateRevision'],
-];
+/** A rule for an option where null means the default. */
+function rule(allowed: string, accepts: (value: NonNullable<unknown>) => boolean): ValueRule {
+  return { allowed, accepts: (value) => value === null || value === undefined || accepts(value) };
+}
+const oneOf = (...values: readonly unknown[]): ValueRule =>
+  rule(values.join(', '), (value) => values.includes(value));
+const objectWith = (allowed: string, ...names: readonly string[]): ValueRule =>
+  rule(allowed, (value) => names.every((name) => name in Object(value)));
 
-export const CALL_OPTIONS = new KnownOptions('this call', CALL);
-export const GET_OPTIONS = new KnownOptions('get', READ);
-export const PUT_OPTIONS = new KnownOptions('put', ['ttlMs', 'lease', ...CALL]);
-export const INCREMENT_OPTIONS = new KnownOptions('increment', ['by', 'ttlMs', ...CALL]);
-export const TOUCH_OPTIONS = new KnownOptions('touch', ['ttlMs', ...CALL]);
-export const DELETE_RANGE_OPTIONS = new KnownOptions('deleteRange', [...BOUNDS, ...CALL]);
-export const SCAN_OPTIONS = new KnownOptions('scan', [...BOUNDS, 'reverse', 'limit', 'keysOnly', ...READ]);
-export const RANGE_OPTIONS = new KnownOptions('range', ['key', ...BOUNDS, ...VIEW, ...READ]);
-export const WATCH_OPTIONS = new KnownOptions('watch', ['key', ...BOUNDS, 'fromRevision', 'prevKv', ...CALL]);
-export const TXN_REQUEST = new KnownOptions('txn', ['compare', 'then', 'else', 'type']);
-export const COMPARE = new KnownOptions('a comparison', [
-  ...[
-    'key',
-    'end',
-    'prefix',
-    'value',
-    'version',
-    'modRevision',
-    'createRevision',
-    'lease',
-    'exists',
-    'op',
-    'is',
-  ],
-]);
+/** Refuses truthy values that do not mean true, such as `'false'`. */
+export const FLAG = rule('true, false', (value) => !value || value === true || /^(1|true)$/.test(`${value}`));
+export const CODEC = objectWith('an object with encode and decode', 'encode', 'decode');
+export const TIMEOUT = rule('milliseconds', (value) => typeof value === 'number' && !Number.isNaN(value));
+const SIGNAL = objectWith('an AbortSignal', 'aborted');
 
-/** The valid fields of each operation type. */
-export const OPERATIONS: Readonly<Record<string, KnownOptions>> = {
-  put: new KnownOptions('the operation put', [
-    ...['type', 'key', 'value', 'ttlMs', 'lease', 'ignoreValue', 'ignoreLease', 'prevKv'],
-  ]),
-  delete: new KnownOptions('the operation delete', ['type', 'key', 'prevKv']),
-  deleteRange: new KnownOptions('the operation deleteRange', ['type', ...BOUNDS, 'prevKv']),
-  get: new KnownOptions('the operation get', ['type', 'key', 'revision']),
-  touch: new KnownOptions('the operation touch', ['type', 'key', 'ttlMs']),
-  range: new KnownOptions('the operation range', ['type', 'key', ...BOUNDS, ...VIEW, 'revision']),
+const CALL: Rules<CallOptions> = { signal: SIGNAL, timeoutMs: TIMEOUT };
+const READ: Rules<ReadCallOptions> = {
+  ...CALL,
+  ...{ level: oneOf('linearizable', 'sequential', 'eventual'), revision: ANY, atTimeMs: ANY },
 };
-export const OPEN_OPTIONS = new KnownOptions('open', [
-  'path',
-  'memory',
-  'config',
-  'readers',
-  'logger',
-  'keys',
-  'tracer',
-]);
-export const NATS_OPTIONS = new KnownOptions('connect({ nats })', [
-  ...['servers', 'cluster', 'user', 'password', 'token', 'nkeyFile', 'credentialsFile'],
-  ...['passwordFile', 'tokenFile', 'tlsCaFile', 'tlsCertFile', 'tlsKeyFile'],
-]);
-export const TLS_OPTIONS = new KnownOptions('connect({ tls })', [
-  ...['ca', 'cert', 'key', 'caFile', 'certFile', 'keyFile', 'serverName'],
-]);
-export const CONNECT_OPTIONS = new KnownOptions('connect', [
-  'endpoints',
-  'nats',
-  'tls',
-  'timeoutMs',
-  'name',
-  'user',
-  'password',
-  'token',
-  'codec',
-  'keys',
-  'tracer',
-]);
+export const SELECTION: Rules<KeySelection> = {
+  ...{ key: ANY, prefix: ANY, start: ANY, end: ANY },
+  ...{ gte: ANY, gt: ANY, lt: ANY, lte: ANY },
+};
+const FILTERS: Rules<RevisionFilters> = {
+  ...{ minModRevision: ANY, maxModRevision: ANY },
+  ...{ minCreateRevision: ANY, maxCreateRevision: ANY },
+};
+const ORDER = { reverse: FLAG, sortOrder: ANY, sortTarget: ANY, keysOnly: FLAG };
+export const SCAN_VIEW: Rules<ScanView> = { limit: ANY, ...ORDER, sortTarget: oneOf('key'), ...FILTERS };
+const TOTALS = { withTotal: FLAG, counted: FLAG, countOnly: FLAG };
+const VIEW: Rules<RangeView> = { limit: ANY, ...ORDER, ...TOTALS, ...FILTERS };
+
+export const callOptions = (call: string): KnownOptions => new KnownOptions<CallOptions>(call, CALL);
+const CONTEND: Rules<ContendOptions> = {
+  ttlMs: ANY,
+  lease: objectWith('the result of leases.keepAlive', 'id', 'signal'),
+  ...CALL,
+};
+
+export const OPTIONS = {
+  get: new KnownOptions<ReadCallOptions>('get', READ),
+  put: new KnownOptions<PutOptions>('put', { ttlMs: ANY, lease: ANY, ...CALL }),
+  delete: callOptions('delete'),
+  deleteRange: new KnownOptions<KeySelection & CallOptions>('deleteRange', { ...SELECTION, ...CALL }),
+  touch: new KnownOptions('touch', { ttlMs: ANY, ...CALL }),
+  increment: new KnownOptions<IncrementOptions>('increment', { by: ANY, ttlMs: ANY, ...CALL }),
+  batch: callOptions('batch'),
+  txn: callOptions('txn'),
+  scan: new KnownOptions<ScanOptions>('scan', { ...SELECTION, ...SCAN_VIEW, ...READ }),
+  range: new KnownOptions<RangeOptions>('range', { ...SELECTION, ...VIEW, ...READ }),
+  // The order and the form of the entries cannot change their number, so options of `range` may be reused.
+  count: new KnownOptions<CountOptions & Omit<RangeView, 'limit'>>('count', {
+    ...{ ...SELECTION, ...FILTERS, ...READ },
+    ...{ ...ORDER, ...TOTALS },
+  }),
+  watch: new KnownOptions<WatchOptions>('watch', { ...SELECTION, fromRevision: ANY, prevKv: FLAG, ...CALL }),
+  snapshot: callOptions('snapshot'),
+  lock: new KnownOptions<ContendOptions>('lock', CONTEND),
+  release: callOptions('release'),
+  election: new KnownOptions('election', []),
+  campaign: new KnownOptions<ContendOptions>('campaign', CONTEND),
+  leader: callOptions('leader'),
+  observe: new KnownOptions('observe', { signal: SIGNAL }),
+  proclaim: callOptions('proclaim'),
+  resign: callOptions('resign'),
+};
+
+/** An object with the properties of all members of a union. */
+type Merged<Union> = Record<Union extends unknown ? keyof Union : never, unknown>;
+type ByType<Union extends { readonly type: string }, Forbidden extends string = never> = {
+  readonly [Type in Union['type']]: Rules<Omit<Merged<Extract<Union, { readonly type: Type }>>, Forbidden>>;
+};
+
+function byType(label: string, tables: Readonly<Record<string, object>>): ReadonlyMap<string, KnownOptions> {
+  return new Map(
+    Object.entries(tables).map(([type, rules]) => [type, new KnownOptions(`${label} ${type}`, rules)]),
+  );
+}
+
+const TXN: Rules<TxnRequest & { type: 'txn' }> = { compare: ANY, then: ANY, else: ANY, type: oneOf('txn') };
+const KEYED = { type: ANY, key: ANY };
+const PUT = { ...KEYED, value: ANY, ttlMs: ANY, lease: ANY };
+
+export const TXN_REQUEST = new KnownOptions('txn', TXN);
+export const COMPARE = new KnownOptions<Merged<TxnCompare>>('a comparison', {
+  ...{ key: ANY, end: ANY, prefix: ANY, op: ANY, is: ANY },
+  ...{ value: ANY, version: ANY, modRevision: ANY, createRevision: ANY, lease: ANY, exists: ANY },
+});
+export const TXN_OPERATIONS = byType('the operation', {
+  put: { ...PUT, ignoreValue: FLAG, ignoreLease: FLAG, prevKv: FLAG },
+  delete: { ...KEYED, prevKv: FLAG },
+  deleteRange: { type: ANY, ...SELECTION, prevKv: FLAG },
+  get: { ...KEYED, revision: ANY },
+  touch: { ...KEYED, ttlMs: ANY },
+  range: { type: ANY, ...SELECTION, ...VIEW, revision: ANY },
+  txn: TXN,
+} satisfies ByType<TxnOperation, 'limit' | keyof RevisionFilters>);
+export const BATCH_OPERATIONS = byType('the batch operation', {
+  put: PUT,
+  delete: KEYED,
+} satisfies ByType<BatchOperation>);
+
+/** A parameter that is no options object. */
+const _ = undefined;
+const LAST = callOptions('this call');
+
+export const LEASE_CALLS: Readonly<Record<keyof StoreLeases, Signature>> = {
+  grant: [new KnownOptions<GrantOptions>('leases.grant', { ttlMs: ANY, id: ANY, ...CALL })],
+  revoke: [_, LAST],
+  keepAlive: [_, LAST],
+  timeToLive: [_, new KnownOptions('leases.timeToLive', { keys: FLAG, ...CALL })],
+  list: [LAST],
+};
+
+const GRANT_KEYS = new KnownOptions<Merged<GrantKeys> & KeySelection>('a grant', {
+  ...SELECTION,
+  permission: ANY,
+});
+
+export const AUTH_CALLS: Readonly<Record<keyof StoreAuth, Signature>> = {
+  ...{ enable: [LAST], disable: [LAST], status: [LAST], users: [LAST], roles: [LAST] },
+  ...{ user: [_, LAST], deleteUser: [_, LAST], role: [_, LAST], addRole: [_, LAST], deleteRole: [_, LAST] },
+  ...{ addUser: [_, _, LAST], changePassword: [_, _, LAST] },
+  ...{ grantRole: [_, _, LAST], revokeRole: [_, _, LAST] },
+  ...{ grantAction: [_, _, LAST], revokeAction: [_, _, LAST] },
+  ...{ grant: [_, _, GRANT_KEYS, LAST], revoke: [_, GRANT_KEYS, LAST] },
+};
+
+const QUOTA: Rules<QuotaSettings> = { maxBytes: ANY, maxKeys: ANY, maxRequestsPerSecond: ANY };
+
+export const MAINTENANCE_CALLS: Readonly<Record<keyof StoreMaintenance, Signature>> = {
+  compact: [_, new KnownOptions('compact', { physical: FLAG, ...CALL })],
+  hash: [LAST],
+  nodeHash: [new KnownOptions('nodeHash', { revision: ANY, compactRevision: ANY, ...CALL })],
+  alarms: [LAST],
+  // A listed alarm may be passed back, with the `byNode` that says who raised it.
+  changeAlarm: [_, new KnownOptions<StoreAlarm>('an alarm', { type: ANY, member: ANY, byNode: FLAG }), LAST],
+  quotas: [LAST],
+  setQuota: [_, new KnownOptions('a quota', QUOTA), LAST],
+  removeQuota: [_, LAST],
+};

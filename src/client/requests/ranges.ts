@@ -1,5 +1,5 @@
 /**
- * Validates and builds range requests for the public store, and decodes their results.
+ * Validates and builds range and scan requests for the public store, and decodes their results.
  *
  * Invariant: an empty range is still sent, because the response carries a revision.
  */
@@ -9,17 +9,39 @@ import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
 import type { RangeRequest, ReadOptions } from '../../wire/messages/messages.ts';
 import type {
+  Key,
   KeyEntry,
   KeySelection,
   RangeOptions,
   RangeView,
   ReadCallOptions,
+  RevisionFilters,
+  ScanView,
 } from '../types/store_types.ts';
-import { keysOf, type SelectedKeys } from './key_range.ts';
+import { keysOf, type SelectedKeys, type StoredRange, selectedRange } from './key_range.ts';
+import type { KnownOptions } from './known_options.ts';
 import { checkRevision, type EntryCodec, entryOf, keyOnlyEntryOf } from './operations.ts';
 
 const SORT_TARGETS: readonly SortTarget[] = ['key', 'version', 'createRevision', 'modRevision', 'value'];
 const NO_KEYS: SelectedKeys = { key: USER_SPACE_START, end: USER_SPACE_START };
+
+/**
+ * Checks the arguments of a read that takes `(options)`, `(prefix)` or `(prefix, options)`.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function readArguments<O extends KeySelection>(
+  known: KnownOptions,
+  [first, second, third]: readonly [(O | Key | undefined)?, (O | undefined)?, unknown?],
+  strict: boolean | undefined,
+): O {
+  const none = {} as O;
+  if (typeof first !== 'string' && !(first instanceof Uint8Array))
+    return known.check(first === undefined ? none : first, strict, second);
+  const options = known.check(second === undefined ? none : second, strict, third);
+  if (options.prefix !== undefined)
+    throw invalidArgument('the prefix is given twice: as the first argument and as an option');
+  return { ...options, prefix: first };
+}
 
 /** @throws KvError INVALID_ARGUMENT */
 export function readOptionsOf(options: ReadCallOptions, seenRevision: number): ReadOptions {
@@ -65,7 +87,14 @@ export function selectionOf(view: RangeView): RangeSelection {
     sortOrder: sortOrderOf(view, sortTarget),
     keysOnly: view.keysOnly ?? false,
     countOnly: view.countOnly ?? false,
-    counted: view.counted ?? view.withTotal ?? false,
+    counted: view.counted || view.withTotal || false,
+    ...filtersOf(view),
+  };
+}
+
+/** A bound of 0 is none. */
+function filtersOf(view: RevisionFilters): Record<keyof RevisionFilters, number> {
+  return {
     minModRevision: checkRevision(view.minModRevision, 'minModRevision'),
     maxModRevision: checkRevision(view.maxModRevision, 'maxModRevision'),
     minCreateRevision: checkRevision(view.minCreateRevision, 'minCreateRevision'),
@@ -73,12 +102,59 @@ export function selectionOf(view: RangeView): RangeSelection {
   };
 }
 
+/** @throws KvError INVALID_ARGUMENT */
+export function hasFilters(view: RevisionFilters): boolean {
+  return Object.values(filtersOf(view)).some((bound) => bound > 0);
+}
+
 /** Keys are stored in order, so ascending key order needs no sort. */
-function sortOrderOf({ sortOrder = 'ascend' }: RangeView, target: SortTarget): SortOrder {
+function sortOrderOf({ reverse, sortOrder: given }: RangeView, target: SortTarget): SortOrder {
+  const implied = reverse ? 'descend' : 'ascend';
+  const sortOrder = given === undefined ? implied : given;
   if (sortOrder !== 'ascend' && sortOrder !== 'descend')
     throw invalidArgument(`sortOrder is ${String(sortOrder)}, allowed: ascend, descend`);
+  if (reverse !== undefined && sortOrder !== implied)
+    throw invalidArgument(`reverse: ${reverse} contradicts sortOrder: ${sortOrder}; remove one`);
   return target === 'key' && sortOrder === 'ascend' ? 'none' : sortOrder;
 }
+
+export interface ScanPlan {
+  /** Undefined if no key can be selected. */
+  readonly range: StoredRange | undefined;
+  readonly limit: number;
+  readonly reverse: boolean;
+  readonly keysOnly: boolean;
+  /** Returns the records of a page that pass the filters, at most `remaining` of them. */
+  select(page: readonly StoredRecord[], remaining: number): readonly StoredRecord[];
+  /** Returns the most records that are worth reading when `remaining` more are wanted. */
+  recordsToRead(remaining: number): number;
+}
+
+/**
+ * Nodes do not filter the pages of a scan, so the plan does.
+ * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
+ */
+export function scanPlan(options: KeySelection & ScanView, maxKeyBytes: number): ScanPlan {
+  const { limit = Number.POSITIVE_INFINITY } = options;
+  if (limit !== Number.POSITIVE_INFINITY) checkRevision(limit, 'limit');
+  const range = selectedRange(options, maxKeyBytes);
+  const isFiltered = hasFilters(options);
+  const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = options;
+  const passes = ({ modRevision, createRevision }: StoredRecord): boolean =>
+    isWithin(modRevision, minModRevision, maxModRevision) &&
+    isWithin(createRevision, minCreateRevision, maxCreateRevision);
+  return {
+    range: limit === 0 ? undefined : range,
+    limit,
+    reverse: sortOrderOf(options, 'key') === 'descend',
+    keysOnly: Boolean(options.keysOnly),
+    select: (page, remaining) => (isFiltered ? page.filter(passes).slice(0, remaining) : page),
+    recordsToRead: (remaining) => (isFiltered ? Number.POSITIVE_INFINITY : remaining),
+  };
+}
+
+const isWithin = (revision: number, min = 0, max = 0): boolean =>
+  revision >= min && (max === 0 || revision <= max);
 
 /** Converts stored records to public entries, omitting values if `keysOnly` is set. */
 export function entriesOf<Out, K>(

@@ -23,10 +23,11 @@ import type {
   TxnRequest,
   TxnResponse,
 } from '../types/store_types.ts';
-import { hasBounds, keysOf, storedKeyOf } from './key_range.ts';
+import { hasSelection, keysOf, storedKeyOf } from './key_range.ts';
 import {
   checkCount,
   checkedLease,
+  checkedOperation,
   checkRevision,
   checkTtl,
   type EntryCodec,
@@ -34,10 +35,9 @@ import {
   putOperation,
   type StoreLimits,
   touchOperation,
-  unknownType,
   valueBytes,
 } from './operations.ts';
-import { COMPARE, OPERATIONS, TXN_REQUEST } from './option_names.ts';
+import { COMPARE, TXN_OPERATIONS, TXN_REQUEST } from './option_names.ts';
 import { entriesOf, selectedKeys, selectionOf } from './ranges.ts';
 
 const NO_BYTES = new Uint8Array(0);
@@ -50,8 +50,7 @@ export function txnBody<In>(
   depth = 0,
 ): TxnBody {
   checkDepth(depth);
-  TXN_REQUEST.check(request);
-  const { compare = [], then, else: otherwise = [] } = request;
+  const { compare = [], then, else: otherwise = [] } = TXN_REQUEST.check(request, limits.strict);
   for (const list of [compare, then, otherwise]) {
     if (!Array.isArray(list))
       throw new KvError('INVALID_ARGUMENT', 'compare, then and else of a transaction are arrays');
@@ -59,20 +58,20 @@ export function txnBody<In>(
   }
   const convert = (one: TxnOperation<In>): Operation => txnOperation(one, form, limits, depth);
   return {
-    compares: compare.map((one) => txnCompare(one, form, limits)),
+    compares: compare.map((one) => txnCompare(COMPARE.check(one, limits.strict), form, limits)),
     success: then.map(convert),
     failure: otherwise.map(convert),
   };
 }
 
 function txnOperation<In>(
-  operation: TxnOperation<In>,
+  input: TxnOperation<In>,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
   depth: number,
 ): Operation {
   const { maxKeyBytes } = limits;
-  OPERATIONS[operation.type]?.check(operation);
+  const operation = checkedOperation(input, TXN_OPERATIONS, limits);
   switch (operation.type) {
     case 'put':
       return txnPut(operation, form, limits);
@@ -81,9 +80,9 @@ function txnOperation<In>(
       return { type: 'delete', key, end: undefined, prevKv: operation.prevKv ?? false };
     }
     case 'deleteRange': {
-      if (!hasBounds(operation))
+      if (!hasSelection(operation))
         throw new KvError('INVALID_ARGUMENT', "a deleteRange names its range; all keys are { prefix: '' }");
-      const range = keysOf({ ...operation, key: undefined }, maxKeyBytes);
+      const range = keysOf(operation, maxKeyBytes);
       if (range === undefined) throw new KvError('INVALID_ARGUMENT', 'the range to delete is empty');
       return { type: 'delete', ...range, prevKv: operation.prevKv ?? false };
     }
@@ -100,8 +99,6 @@ function txnOperation<In>(
       return touchOperation(operation.key, operation.ttlMs, limits);
     case 'txn':
       return { type: 'txn', ...txnBody(operation, form, limits, depth + 1) };
-    default:
-      throw unknownType(operation);
   }
 }
 
@@ -136,7 +133,6 @@ function txnCompare<In>(
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): Compare {
-  COMPARE.check(compare);
   const targets = Object.entries(compare).filter(
     ([name, given]) => COMPARE_TARGETS.has(name) && given !== undefined,
   );
@@ -146,20 +142,28 @@ function txnCompare<In>(
   }
   const keys = comparedKeys(compare, limits);
   const defaults = { ...keys, value: NO_BYTES, lease: 0n, number: 0 };
-  if ('exists' in compare) {
-    if (typeof compare.exists !== 'boolean') throw new KvError('INVALID_ARGUMENT', 'exists is true or false');
-    return { ...defaults, target: 'version', result: compare.exists ? '>' : '=' };
-  }
   const name = compare.is === undefined ? 'op' : 'is';
   const result = compare[name] ?? '=';
+  if (result !== (compare.op ?? result))
+    throw new KvError('INVALID_ARGUMENT', 'a comparison has either op or is');
+  if (compare.exists !== undefined) {
+    if (typeof compare.exists !== 'boolean') throw new KvError('INVALID_ARGUMENT', 'exists is true or false');
+    if (result !== '=') throw new KvError('INVALID_ARGUMENT', `exists takes no ${name}: use true or false`);
+    return { ...defaults, target: 'version', result: compare.exists ? '>' : '=' };
+  }
   if (!RELATIONS.has(result))
     throw new KvError('INVALID_ARGUMENT', `${name}: ${String(result)}, allowed: ${[...RELATIONS].join(' ')}`);
-  if ('value' in compare)
+  if (compare.value !== undefined)
     return { ...defaults, target: 'value', result, value: valueBytes(compare.value, form, limits) };
-  if ('lease' in compare)
-    return { ...defaults, target: 'lease', result, lease: comparedLease(compare.lease) };
+  if (compare.lease !== undefined)
+    return {
+      ...defaults,
+      target: 'lease',
+      result,
+      lease: compare.lease === 0n ? 0n : checkedLease(compare.lease),
+    };
   for (const target of ['version', 'modRevision', 'createRevision'] as const) {
-    const operand = numericOperand(compare, target);
+    const operand = compare[target];
     if (operand !== undefined) return { ...defaults, target, result, number: checkRevision(operand, target) };
   }
   throw new KvError(
@@ -178,21 +182,6 @@ const COMPARE_TARGETS: ReadonlySet<string> = new Set([
   'createRevision',
 ]);
 const RELATIONS: ReadonlySet<string> = new Set(['=', '!=', '>', '<']);
-
-type NumberTarget = 'version' | 'modRevision' | 'createRevision';
-
-function numericOperand(
-  compare: { readonly [target in NumberTarget]?: number | undefined },
-  target: NumberTarget,
-): number | undefined {
-  return compare[target];
-}
-
-/** Validates a lease operand. 0n matches keys without a lease. */
-function comparedLease(lease: bigint): bigint {
-  if (lease === undefined) throw new KvError('INVALID_ARGUMENT', 'a comparison names the lease, or 0n');
-  return lease === 0n ? 0n : checkedLease(lease);
-}
 
 function comparedKeys(
   { key, end, prefix }: TxnCompare<unknown>,
@@ -259,7 +248,7 @@ function resultOf<Out, K>(
     case 'range': {
       if (result.type !== 'range') throw resultMismatchError();
       const { records, more, count } = result;
-      return { type: 'range', entries: entriesOf(records, operation.keysOnly === true, form), more, count };
+      return { type: 'range', entries: entriesOf(records, Boolean(operation.keysOnly), form), more, count };
     }
     case 'txn':
       if (result.type !== 'txn') throw resultMismatchError();

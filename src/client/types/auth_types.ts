@@ -2,21 +2,27 @@
 import type { PermissionKind } from '../../kv/model/auth_types.ts';
 import type { AdminAction } from '../../wire/commands/actions.ts';
 import type { AuthStatus, UserInfo } from '../../wire/messages/auth_messages.ts';
+import type { CallOptions } from './call_types.ts';
 
-interface CallOptions {
-  readonly signal?: AbortSignal | undefined;
-  readonly timeoutMs?: number | undefined;
-}
 type Key = string | Uint8Array;
 
 /**
- * Selects one key, a prefix ('' for all keys), or the range [start, end). Without `end`, the range extends to
- * the last key.
+ * Selects one key, the range [key, end), a prefix ('' for all keys), or the range [start, end). Without
+ * `end`, that range extends to the last key. A `RoleGrant` selects its own keys.
  */
-export type GrantKeys =
-  | { readonly key: Key }
-  | { readonly prefix: Key }
-  | { readonly start: Key; readonly end?: Key | undefined };
+export type GrantKeys = (
+  | {
+      readonly key: Key;
+      readonly end?: Key | undefined;
+      readonly prefix?: undefined;
+      readonly start?: undefined;
+    }
+  | { readonly prefix: Key; readonly key?: undefined }
+  | { readonly start: Key; readonly end?: Key | undefined; readonly key?: undefined }
+) & {
+  /** Must equal the permission that is granted or revoked. */
+  readonly permission?: PermissionKind | undefined;
+};
 
 export interface RoleGrant {
   readonly permission: PermissionKind;

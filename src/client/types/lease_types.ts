@@ -1,5 +1,5 @@
 /** Public API types for leases. Lease ids are non-zero signed 64-bit integers. */
-import type { ChannelOptions as CallOptions } from './channel.ts';
+import type { CallOptions } from './call_types.ts';
 
 export interface Lease {
   readonly id: bigint;

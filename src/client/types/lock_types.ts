@@ -2,13 +2,13 @@
  * Public API types for locks and elections. They use etcd's key layout, so they interoperate with `etcdctl
  * lock` and `etcdctl elect`.
  */
-import type { ChannelOptions as CallOptions } from './channel.ts';
+import type { CallOptions } from './call_types.ts';
 import type { KeptLease } from './lease_types.ts';
 
 export interface ContendOptions {
   /**
-   * How long the lock or leadership survives if this process dies. Defaults to one minute. Ignored if `lease`
-   * is set.
+   * How long the lock or leadership survives if this process dies. Defaults to one minute. Must equal the TTL
+   * of `lease` if both are set.
    */
   readonly ttlMs?: number | undefined;
   /**

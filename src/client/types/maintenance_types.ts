@@ -1,10 +1,7 @@
 /** Public API types for store maintenance: compaction, hashes, alarms and quotas. See docs/upkeep.md. */
 import type { AlarmType } from '../../kv/model/maintenance_command.ts';
+import type { CallOptions } from './call_types.ts';
 
-interface CallOptions {
-  readonly signal?: AbortSignal | undefined;
-  readonly timeoutMs?: number | undefined;
-}
 type Key = string | Uint8Array;
 
 /** Quota limits. A value of 0 or undefined means unlimited. */

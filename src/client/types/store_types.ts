@@ -7,11 +7,13 @@
 
 import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
+import type { CallOptions } from './call_types.ts';
 import type { StoreLeases } from './lease_types.ts';
 import type { ContendOptions, Election, Lock } from './lock_types.ts';
 import type { StoreMaintenance } from './maintenance_types.ts';
 import type { StoreSnapshot } from './snapshot_types.ts';
 
+export type { CallOptions };
 export type Key = string | Uint8Array;
 export type Value = string | Uint8Array;
 
@@ -21,10 +23,6 @@ export interface Codec<V> {
   decode(bytes: Uint8Array): V;
 }
 
-export interface CallOptions {
-  readonly signal?: AbortSignal | undefined;
-  readonly timeoutMs?: number | undefined;
-}
 export interface ReadCallOptions extends CallOptions {
   /** The consistency level. Defaults to linearizable. */
   readonly level?: ReadLevel | undefined;
@@ -57,27 +55,37 @@ export interface KeyBounds {
   readonly lt?: Key | undefined;
   readonly lte?: Key | undefined;
 }
-export interface ScanOptions extends ReadCallOptions, KeyBounds {
-  readonly reverse?: boolean | undefined;
+/** Selects one key or a range. An empty selection means all keys. */
+export interface KeySelection extends KeyBounds {
+  /** Selects only this key, or with `end` the range [key, end). Cannot be combined with other bounds. */
+  readonly key?: Key | undefined;
+}
+/** Selects keys by the revision of their last change or creation. Bounds are inclusive, and 0 is none. */
+export interface RevisionFilters {
+  readonly minModRevision?: number | undefined;
+  readonly maxModRevision?: number | undefined;
+  readonly minCreateRevision?: number | undefined;
+  readonly maxCreateRevision?: number | undefined;
+}
+/** Options that shape a scan. Filters apply before the limit. */
+export interface ScanView extends RevisionFilters {
   readonly limit?: number | undefined;
+  /** An alias of `sortOrder: 'descend'`. */
+  readonly reverse?: boolean | undefined;
+  /** Default: ascend. */
+  readonly sortOrder?: 'ascend' | 'descend' | undefined;
+  /** A scan is always in key order. `range` sorts by other fields. */
+  readonly sortTarget?: 'key' | undefined;
   /** Omits values from the entries. */
   readonly keysOnly?: boolean | undefined;
 }
-/** Selects one key or a range. An empty selection means all keys. */
-export interface KeySelection extends KeyBounds {
-  /** Selects only this key. Cannot be combined with bounds. */
-  readonly key?: Key | undefined;
-}
+export interface ScanOptions extends ReadCallOptions, KeySelection, ScanView {}
 /** Options that shape a range result. Filters apply first, then the sort, then the limit. */
-export interface RangeView {
+export interface RangeView extends Omit<ScanView, 'sortTarget'> {
   /** The maximum number of entries, at least 1. */
   readonly limit?: number | undefined;
   /** The field to sort by. Defaults to the key, which also breaks ties. */
   readonly sortTarget?: 'key' | 'version' | 'createRevision' | 'modRevision' | 'value' | undefined;
-  /** Default: ascend. */
-  readonly sortOrder?: 'ascend' | 'descend' | undefined;
-  /** Omits values from the entries. */
-  readonly keysOnly?: boolean | undefined;
   /**
    * Makes `count` include every key in the range, ignoring the limit and filters. Otherwise `count` is the
    * number of returned entries.
@@ -87,13 +95,17 @@ export interface RangeView {
   readonly countOnly?: boolean | undefined;
   /** @deprecated Use `withTotal`. */
   readonly counted?: boolean | undefined;
-  readonly minModRevision?: number | undefined;
-  readonly maxModRevision?: number | undefined;
-  readonly minCreateRevision?: number | undefined;
-  readonly maxCreateRevision?: number | undefined;
 }
 export interface RangeOptions extends ReadCallOptions, KeySelection, RangeView {}
-export interface CountOptions extends ReadCallOptions, KeySelection {}
+export interface CountOptions extends ReadCallOptions, KeySelection, RevisionFilters {}
+/** Forbids options in an object that is no literal, where the compiler allows excess properties. */
+type Without<Name extends string> = { readonly [Forbidden in Name]?: undefined };
+/** A delete cannot be narrowed as a read can. */
+type DeletedKeys = KeySelection & Without<'limit' | keyof RevisionFilters>;
+/** Read options whose `keysOnly` decides the type of the values. */
+type Showing<Options, KeysOnly> = Omit<Options, 'keysOnly'> & { readonly keysOnly?: KeysOnly | undefined };
+/** Options that follow a prefix. */
+type AfterPrefix<Options> = Omit<Options, 'key' | 'prefix'>;
 /** The result of a range read, consistent at one revision. */
 export interface RangeAnswer<V = Uint8Array, K = Uint8Array> {
   /**
@@ -178,8 +190,8 @@ export type TxnOperation<V = Value> =
   | { readonly type: 'delete'; readonly key: Key; readonly prevKv?: boolean | undefined }
   | { readonly type: 'get'; readonly key: Key; readonly revision?: number | undefined }
   | { readonly type: 'touch'; readonly key: Key; readonly ttlMs: number }
-  /** Requires at least one bound. Use `prefix: ''` to delete all keys. */
-  | ({ readonly type: 'deleteRange'; readonly prevKv?: boolean | undefined } & KeyBounds)
+  /** Requires a key or a bound. Use `prefix: ''` to delete all keys. */
+  | ({ readonly type: 'deleteRange'; readonly prevKv?: boolean | undefined } & DeletedKeys)
   | ({ readonly type: 'range'; readonly revision?: number | undefined } & KeySelection & RangeView)
   | ({ readonly type: 'txn' } & TxnRequest<V>);
 type Relation = '=' | '!=' | '>' | '<';
@@ -196,20 +208,30 @@ interface Operator {
   /** @deprecated Use `op`. */
   readonly is?: Relation | undefined;
 }
+interface Targets<V> {
+  readonly value: V;
+  readonly version: number;
+  readonly modRevision: number;
+  readonly createRevision: number;
+  /** 0n matches a key without a lease. */
+  readonly lease: bigint;
+  /** For a range, tests whether it contains any key. */
+  readonly exists: boolean;
+}
+type Target<V, Name extends keyof Targets<V>> = Pick<Targets<V>, Name> &
+  Without<Exclude<keyof Targets<V>, Name>>;
 /**
  * A transaction condition. A missing key has version, revisions and lease 0, and fails every value
  * comparison.
  */
 export type TxnCompare<V = Value> = Compared &
   (
-    | ({ readonly value: V } & Operator)
-    | ({ readonly version: number } & Operator)
-    | ({ readonly modRevision: number } & Operator)
-    | ({ readonly createRevision: number } & Operator)
-    /** 0n matches a key without a lease. */
-    | ({ readonly lease: bigint } & Operator)
-    /** For a range, tests whether it contains any key. */
-    | { readonly exists: boolean }
+    | (Target<V, 'value'> & Operator)
+    | (Target<V, 'version'> & Operator)
+    | (Target<V, 'modRevision'> & Operator)
+    | (Target<V, 'createRevision'> & Operator)
+    | (Target<V, 'lease'> & Operator)
+    | (Target<V, 'exists'> & { readonly op?: '=' | undefined; readonly is?: '=' | undefined })
   );
 export interface TxnRequest<V = Value> {
   /**
@@ -267,25 +289,37 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
   put(key: Key, value: In, options?: PutOptions): Promise<{ readonly revision: number }>;
   delete(key: Key, options?: CallOptions): Promise<{ readonly revision: number; readonly deleted: boolean }>;
   /**
-   * Deletes all keys in a range in a single revision. Requires a bound: use `{ prefix: '' }` for all keys.
+   * Deletes all keys in a range in a single revision. Requires a key or a bound: `{ prefix: '' }` is all
+   * keys.
    * @throws KvError REQUEST_TOO_LARGE if the range exceeds `limits.maxDeleteRangeKeys`
    */
   deleteRange(
-    range: KeyBounds & CallOptions,
+    range: DeletedKeys & CallOptions,
   ): Promise<{ readonly revision: number; readonly deleted: number }>;
   /**
    * Iterates over keys in order at one revision, fetching pages on demand. A plain key argument is treated as
    * a prefix.
    */
-  scan<const O extends ScanOptions | Key = object>(
-    options?: O,
-  ): AsyncIterable<KeyEntry<ShownValue<O, Out>, K>>;
+  scan<KeysOnly extends boolean = false>(
+    prefix: Key,
+    options: Showing<AfterPrefix<ScanOptions>, KeysOnly>,
+  ): AsyncIterable<KeyEntry<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
+  scan<KeysOnly extends boolean = false>(
+    options?: Showing<ScanOptions, KeysOnly> | Key,
+  ): AsyncIterable<KeyEntry<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
   /**
    * Reads a range in one response. The node does the filtering, sorting, limiting and counting.
    * @throws KvError REQUEST_TOO_LARGE if the result is too large. Set a limit or use `scan`.
    */
-  range<const O extends RangeOptions = object>(options?: O): Promise<RangeAnswer<ShownValue<O, Out>, K>>;
-  /** Returns the number of keys in a range. */
+  range<KeysOnly extends boolean = false>(
+    prefix: Key,
+    options?: Showing<AfterPrefix<RangeOptions>, KeysOnly>,
+  ): Promise<RangeAnswer<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
+  range<KeysOnly extends boolean = false>(
+    options?: Showing<RangeOptions, KeysOnly>,
+  ): Promise<RangeAnswer<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
+  /** Returns the number of selected keys that pass the filters. */
+  count(prefix: Key, options?: AfterPrefix<CountOptions>): Promise<number>;
   count(options?: CountOptions): Promise<number>;
   /**
    * Applies all operations atomically in a single revision.

@@ -4,6 +4,7 @@
  *
  * The gateway also serves `/version`, `/metrics` and the health endpoints.
  */
+import { KnownOptions } from '../../../client/requests/known_options.ts';
 import { KvError } from '../../../errors.ts';
 import { PROMETHEUS_TYPE } from '../../../observability/metrics/text_format.ts';
 import type { MaybePromise } from '../../../record.ts';
@@ -19,7 +20,7 @@ import { type Page, probePage } from '../../probes/probe_pages.ts';
 import { etcdError, toGrpcError } from '../etcd_errors.ts';
 import { LargeResponse, sendLargeJson } from '../large_response.ts';
 import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from '../method.ts';
-import { fromJson, toJson, writeJson } from '../protobuf/json.ts';
+import { fromJson, toJson, type UnknownField, writeJson } from '../protobuf/json.ts';
 import type { GenericMessage } from '../protobuf/message_type.ts';
 import { ETCD_VERSION } from '../services/context/etcd_version.ts';
 import { CODE, type Code, type GrpcError } from '../status.ts';
@@ -31,9 +32,12 @@ const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 /** Maximum number of messages in the body of a streaming request. */
 const MAX_REQUESTS = 10_000;
+/** Each unknown field is compared with all valid names, so their number is bounded. */
+const MAX_UNKNOWN_FIELDS = 10_000;
 const LARGE_RESPONSE_BYTES = 64 * 1024;
 /** Estimated size ratio of JSON to binary, due to base64 and field names. */
 const JSON_GROWTH = 1.4;
+const NO_PARAMETERS = new KnownOptions('the query string of a /v3 request', []);
 const PREFIX = /^\/v3(?:alpha|beta)?\//;
 
 const HTTP_STATUS: Partial<Record<Code, number>> = {
@@ -54,6 +58,8 @@ const HTTP_STATUS: Partial<Record<Code, number>> = {
 
 export interface GatewayOptions {
   readonly service: Service;
+  /** Refuses unknown fields instead of warning of them. */
+  readonly strict?: boolean | undefined;
   /** Returns the body of `/metrics` in the Prometheus text format. If absent, that path is not served. */
   readonly metrics?: (() => string) | undefined;
   /** The node's lifecycle state for health probes. Default: started. */
@@ -75,6 +81,7 @@ export function gateway(options: GatewayOptions): HttpHandler {
         : undefined;
       if (method === undefined) return reply.send(404, TEXT_TYPE, 'Not Found\n');
       if (request.method !== 'POST') return reply.send(405, TEXT_TYPE, 'Method Not Allowed\n');
+      for (const [name, value] of request.query) NO_PARAMETERS.checkName(name, value, options.strict);
       if (method.kind === 'unary') callUnary(options, method, request, reply);
       else callStream(options, method, request, reply);
     } catch (error) {
@@ -119,7 +126,7 @@ function callUnary(
   request: HttpRequest,
   reply: HttpResponse,
 ): void {
-  const message = parseMessages(method, request.body)[0] ?? fromJson(method.request, {});
+  const message = parseMessages(options, method, request.body)[0] ?? fromJson(method.request, {});
   const sendMessage = (response: object): void => {
     if (response instanceof LargeResponse) {
       sendLarge(options, method, response, reply);
@@ -176,7 +183,7 @@ function callStream(
   request: HttpRequest,
   reply: HttpResponse,
 ): void {
-  const messages = parseMessages(method, request.body);
+  const messages = parseMessages(options, method, request.body);
   const call = new JsonStreamCall(options, method, request, reply);
   call.begin(messages);
 }
@@ -253,16 +260,23 @@ class JsonStreamCall implements StreamCall<object> {
  * Parses a body that holds one JSON message, or one per line.
  * @throws KvError INVALID_ARGUMENT
  */
-function parseMessages(method: Method, body: Buffer): GenericMessage[] {
+function parseMessages({ strict }: GatewayOptions, method: Method, body: Buffer): GenericMessage[] {
   const text = body.toString('utf8').trim();
   if (text === '') return [];
   const values = parseJson(text) ?? text.split('\n').map((line) => parseJson(line));
   const list = Array.isArray(values) ? values : [values];
-  if (list.length > MAX_REQUESTS) throw new KvError('INVALID_ARGUMENT', 'too many messages in one request');
-  return list.map((value) => {
-    if (value === undefined) throw new KvError('INVALID_ARGUMENT', 'the body is not JSON');
-    return fromJson(method.request, value);
-  });
+  if (list.includes(undefined)) throw new KvError('INVALID_ARGUMENT', 'the body is not JSON');
+  if (list.length > (method.kind === 'unary' ? 1 : MAX_REQUESTS))
+    throw new KvError('INVALID_ARGUMENT', 'too many messages in one request');
+  let unknownFields = 0;
+  // etcd ignores unknown fields, but one such as `end` or `ttl` changes what the caller asks for.
+  const onUnknown: UnknownField = (type, name, value) => {
+    if (++unknownFields > MAX_UNKNOWN_FIELDS)
+      throw new KvError('INVALID_ARGUMENT', `more than ${MAX_UNKNOWN_FIELDS} unknown fields: remove them`);
+    const names = type.fields.map((field) => field.name);
+    new KnownOptions(type.name, names).checkName(name, value, strict);
+  };
+  return list.map((value) => fromJson(method.request, value, onUnknown));
 }
 
 /** Returns undefined if the text is not valid JSON. */

@@ -5,7 +5,7 @@
  * base64 and enums by name.
  *
  * Input also accepts camelCase names, numeric integers and enums, and unpadded or URL-safe base64. null means
- * absent, and unknown fields are ignored.
+ * absent. The caller decides what happens to unknown fields.
  *
  * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
@@ -22,6 +22,8 @@ import {
 } from './message_type.ts';
 
 type NamedField = AnyMessageType['fields'][number];
+
+export type UnknownField = (type: AnyMessageType, name: string, value: unknown) => void;
 
 const INTEGER = /^-?\d{1,20}$/;
 const LIMITS: Partial<Record<FieldKind, readonly [bigint, bigint]>> = {
@@ -96,20 +98,34 @@ function valueToJson(field: NamedField, value: unknown): unknown {
 
 /**
  * Converts a parsed JSON value to a message.
+ * @param onUnknown Called for each unknown field, which is ignored unless it throws.
  * @throws KvError INVALID_ARGUMENT
  */
-export function fromJson(type: AnyMessageType, json: unknown, depth = 0): GenericMessage {
+export function fromJson(
+  type: AnyMessageType,
+  json: unknown,
+  onUnknown?: UnknownField,
+  depth = 0,
+): GenericMessage {
   if (depth > MAX_NESTING) throw invalidFieldError(type.name, `nested more than ${MAX_NESTING} deep`);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
     throw invalidFieldError(type.name, 'not an object');
   const message: GenericMessage = { ...type.defaults };
   for (const { name, repeated } of type.fields) if (repeated) message[name] = [];
+  const given: string[] = [];
   for (const [name, value] of Object.entries(json)) {
+    if (value === null) continue;
     const field = type.fields.find((one) => one.name === name || camelCase(one.name) === name);
-    // Ignore unknown fields for forward compatibility, as the binary format does.
-    if (field === undefined || value === null) continue;
-    for (const rival of field.oneofSiblings) message[rival] = undefined;
-    message[field.name] = fieldFromJson(field, value, depth);
+    if (field === undefined) {
+      onUnknown?.(type, name, value);
+      continue;
+    }
+    const rival = given.find((other) => other === field.name || field.oneofSiblings.includes(other));
+    if (rival !== undefined) throw invalidFieldError(name, `not together with ${rival}`);
+    given.push(field.name);
+    message[field.name] = fieldFromJson(field, value, (nested, item) =>
+      fromJson(nested, item, onUnknown, depth + 1),
+    );
   }
   return message;
 }
@@ -118,14 +134,16 @@ function camelCase(name: string): string {
   return name.replace(/_([a-zA-Z])/g, (_, letter: string) => letter.toUpperCase());
 }
 
-function fieldFromJson(field: NamedField, value: unknown, depth: number): unknown {
-  if (!field.repeated) return valueFromJson(field, value, depth);
+type Decode = (type: AnyMessageType, json: unknown) => GenericMessage;
+
+function fieldFromJson(field: NamedField, value: unknown, decode: Decode): unknown {
+  if (!field.repeated) return valueFromJson(field, value, decode);
   if (!Array.isArray(value)) throw invalidFieldError(field.name, 'not a list');
-  return value.map((item) => valueFromJson(field, item, depth));
+  return value.map((item) => valueFromJson(field, item, decode));
 }
 
-function valueFromJson(field: NamedField, value: unknown, depth: number): unknown {
-  if (field.message !== undefined) return fromJson(field.message(), value, depth + 1);
+function valueFromJson(field: NamedField, value: unknown, decode: Decode): unknown {
+  if (field.message !== undefined) return decode(field.message(), value);
   switch (field.kind) {
     case 'bytes':
       if (typeof value !== 'string') throw invalidFieldError(field.name, 'not base64');

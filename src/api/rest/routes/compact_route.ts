@@ -1,6 +1,6 @@
 /** Compaction over HTTP: `POST /v1/compact`. */
-import { WriteResponse } from '../routing/components.ts';
-import { flag, wholeNumber } from '../routing/parameters.ts';
+import { flag, WriteResponse } from '../routing/components.ts';
+import { wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 export const COMPACT_ROUTE: Route = jsonRoute({

@@ -5,12 +5,11 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
-import { keyAfter } from '../../../record.ts';
+import { compareKeys, keyAfter } from '../../../record.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
-import { component, Entry, revision } from '../routing/components.ts';
+import { component, Entry, flag, revision } from '../routing/components.ts';
 import { entryJson } from '../routing/entry_json.ts';
 import {
-  flag,
   type KeyRange,
   RANGE_QUERY,
   READ_QUERY,
@@ -49,6 +48,11 @@ export async function readPage(
   const { reverse = false, keysOnly = false, cursor } = query;
   const limit = Math.min(query.limit || PAGE_RECORDS, PAGE_RECORDS);
   const from = cursor === undefined ? undefined : parseCursor(cursor);
+  if (from !== undefined && query.revision && query.revision !== from.revision)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `revision is ${query.revision}, but the cursor is of ${from.revision}`,
+    );
   const range = remainingRange(rangeOf(query), from?.key, reverse);
   const read = from === undefined ? readOptionsOf(query) : pinned(from.revision);
   const page = await service.scan(
@@ -66,6 +70,11 @@ const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString('bas
 /** Returns the part of the range that remains after the previous page's last key. */
 function remainingRange({ start, end }: KeyRange, last: Uint8Array | undefined, reverse: boolean): KeyRange {
   if (last === undefined) return { start, end };
+  if (compareKeys(last, start) < 0 || compareKeys(last, end) >= 0)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'the cursor is of another range: repeat the bounds of the first page',
+    );
   return reverse ? { start, end: last } : { start: keyAfter(last), end };
 }
 

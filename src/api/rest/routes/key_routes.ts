@@ -27,6 +27,7 @@ import {
   leaseId,
   READ_QUERY,
   readOptionsOf,
+  singleKeyOf,
 } from '../routing/parameters.ts';
 import { HttpProblem, REVISION_HEADER } from '../routing/problem.ts';
 import {
@@ -43,6 +44,7 @@ import { notAllowed } from '../routing/route_table.ts';
 import { PAGE_QUERY, Page, readPage } from './key_page.ts';
 
 const KV_PATH = '/v1/kv';
+const LIST_PARAMETERS = Object.keys(PAGE_QUERY).filter((name) => !(name in READ_QUERY));
 
 /** Whether a route takes its key from the path or the query. Some keys cannot be expressed in a path. */
 interface KeyLocation {
@@ -87,7 +89,7 @@ export const KEY_ROUTES: readonly Route[] = [
 ];
 
 function requestedKey({ path, query }: Pick<KeyRequest, 'path' | 'query'>): Uint8Array | undefined {
-  const key = path.key ?? query.key ?? query.keyBase64;
+  const key = path.key ?? singleKeyOf(query, LIST_PARAMETERS);
   if (key?.length === 0) throw new KvError('INVALID_ARGUMENT', 'the key is empty');
   return key;
 }

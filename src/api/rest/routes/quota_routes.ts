@@ -6,7 +6,7 @@ import { KvError } from '../../../errors.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import { component, count, encoding, revision, WriteResponse } from '../routing/components.ts';
 import { keyJson } from '../routing/entry_json.ts';
-import { RANGE_QUERY, wholeNumber } from '../routing/parameters.ts';
+import { bytesOf, RANGE_QUERY, wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type ParsedParams, type Route } from '../routing/route.ts';
 
 const PATH = '/v1/quotas';
@@ -70,8 +70,8 @@ export const QUOTA_ROUTES: readonly Route[] = [
  * @throws KvError INVALID_ARGUMENT if the prefix is missing; a quota on all keys needs an explicit empty
  * prefix
  */
-function prefixOf({ prefix, prefixBase64 }: ParsedParams<typeof PREFIX>): Uint8Array {
-  const given = prefix ?? prefixBase64;
+function prefixOf(query: ParsedParams<typeof PREFIX>): Uint8Array {
+  const given = bytesOf(query, 'prefix');
   if (given === undefined) throw new KvError('INVALID_ARGUMENT', 'a quota needs a prefix: ?prefix=user/');
   return storedKey(given);
 }

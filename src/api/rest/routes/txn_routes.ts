@@ -2,6 +2,7 @@
  * REST routes for atomic writes: `POST /v1/txn`, and the unconditional `POST /v1/batch`. txn_schema.ts
  * defines their JSON.
  */
+import { KnownOptions } from '../../../client/requests/known_options.ts';
 import { BYTES, batchOperations } from '../../../client/requests/operations.ts';
 import { txnBody } from '../../../client/requests/txn_form.ts';
 import type { OperationResult, TxnBody } from '../../../kv/model/command.ts';
@@ -9,6 +10,8 @@ import { write } from '../../write.ts';
 import { entryJson } from '../routing/entry_json.ts';
 import { jsonRoute, type Route, type RoutedRequest } from '../routing/route.ts';
 import { Batch, type ResultJson, Txn, TxnResponseSchema } from '../routing/txn_schema.ts';
+
+const BATCH_FIELDS = new KnownOptions('batch', ['operations']);
 
 export const TXN_ROUTES: readonly Route[] = [
   jsonRoute({
@@ -28,7 +31,8 @@ export const TXN_ROUTES: readonly Route[] = [
     body: Batch,
     answer: TxnResponseSchema,
     handle: (call) => {
-      const success = batchOperations(call.body.operations, BYTES, call.door.limits);
+      const { limits } = call.door;
+      const success = batchOperations(BATCH_FIELDS.check(call.body, limits.strict).operations, BYTES, limits);
       return submitTxn(call, { compares: [], success, failure: [] });
     },
   }),

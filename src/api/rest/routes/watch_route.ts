@@ -14,8 +14,9 @@ import type { WatchHandle } from '../../../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
 import type { HttpBodyStream, HttpResponse } from '../../http/exchange.ts';
 import { splitByRevision } from '../../watch_batches.ts';
+import { flag } from '../routing/components.ts';
 import { eventJson } from '../routing/entry_json.ts';
-import { flag, KEY_IN_QUERY, RANGE_QUERY, rangeOf, wholeNumber } from '../routing/parameters.ts';
+import { KEY_IN_QUERY, RANGE_QUERY, rangeOf, singleKeyOf, wholeNumber } from '../routing/parameters.ts';
 import { HttpProblem, problemOf } from '../routing/problem.ts';
 import { type ParsedParams, type Route, type RoutedRequest, route } from '../routing/route.ts';
 
@@ -47,7 +48,7 @@ export const WATCH_ROUTE: Route = route({
 
 /** @throws KvError INVALID_ARGUMENT */
 export function watchRequestOf(query: ParsedParams<typeof WATCH_QUERY>): WatchRequest {
-  const key = query.key ?? query.keyBase64;
+  const key = singleKeyOf(query, Object.keys(RANGE_QUERY));
   const { start, end } = key === undefined ? rangeOf(query) : { start: storedKey(key), end: undefined };
   return { start, end, fromRevision: query.from ?? 0, prevKv: query.previous ?? false };
 }

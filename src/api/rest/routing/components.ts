@@ -12,6 +12,11 @@ export const count = z.int().min(0);
 export const revision = count.describe('The revision of the store.');
 /** A companion field that marks a string as base64-encoded bytes. */
 export const encoding = z.literal('base64').optional().describe('Set where the bytes are no UTF-8.');
+/** A boolean query parameter. It is true if present without a value. */
+export const flag = z
+  .stringbool({ truthy: ['', '1', 'true', 'yes', 'on'], falsy: ['0', 'false', 'no', 'off'] })
+  .optional()
+  .meta({ type: 'boolean' });
 export const leaseText = z.string().describe('Hexadecimal.');
 
 export const WriteResponse = component('Written', z.object({ revision }));

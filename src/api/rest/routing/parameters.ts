@@ -24,7 +24,10 @@ const NO_BYTES = new Uint8Array(0);
 const text = z.string();
 const utf8 = text.transform((input): Uint8Array => Buffer.from(input)).optional();
 const base64 = text
-  .transform((input): Uint8Array => decodeBase64('a parameter that ends in Base64', input))
+  // A query parser turns the `+` of standard base64 into a space.
+  .transform(
+    (input): Uint8Array => decodeBase64('a parameter that ends in Base64', input.replaceAll(' ', '+')),
+  )
   .optional()
   .describe('The same in base64url, for any bytes.');
 
@@ -32,12 +35,6 @@ export const wholeNumber = text
   .refine((input) => /^\d+$/.test(input) && Number.isSafeInteger(Number(input)), 'a whole number')
   .transform(Number)
   .meta({ type: 'integer', minimum: 0 });
-
-/** A boolean parameter. It is true if present with any value other than `0` or `false`. */
-export const flag = text
-  .transform((input) => input !== 'false' && input !== '0')
-  .optional()
-  .meta({ type: 'boolean' });
 
 /** @param name the parameter name for error messages */
 export function duration(name: string, minMs = 1) {
@@ -84,11 +81,36 @@ export const RANGE_QUERY = {
   endBase64: base64,
 };
 
+type BytesName = 'key' | 'prefix' | 'start' | 'end';
+type BytesParams = { readonly [Name in BytesName | `${BytesName}Base64`]?: Uint8Array | undefined };
+
+/**
+ * Returns a parameter that is given as text or in base64.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function bytesOf(query: BytesParams, name: BytesName): Uint8Array | undefined {
+  const [plain, encoded] = [query[name], query[`${name}Base64`]];
+  if (plain === undefined || encoded === undefined) return plain ?? encoded;
+  throw invalidArgument(`a request has either ${name} or ${name}Base64`);
+}
+
+/**
+ * Returns the one key that the query names, if any.
+ * @param rangeOnly The parameters that apply to ranges only.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function singleKeyOf(query: BytesParams, rangeOnly: readonly string[]): Uint8Array | undefined {
+  const key = bytesOf(query, 'key');
+  const other = key && rangeOnly.find((name) => Reflect.get(query, name));
+  if (other === undefined) return key;
+  throw invalidArgument(`either a key is named, or a range: remove key or ${other}`);
+}
+
 /** @throws KvError INVALID_ARGUMENT */
 export function rangeOf(query: ParsedParams<typeof RANGE_QUERY>): KeyRange {
-  const prefix = query.prefix ?? query.prefixBase64;
-  const start = query.start ?? query.startBase64;
-  const end = query.end ?? query.endBase64;
+  const prefix = bytesOf(query, 'prefix');
+  const start = bytesOf(query, 'start');
+  const end = bytesOf(query, 'end');
   if (prefix === undefined)
     return {
       start: storedKey(start ?? NO_BYTES),

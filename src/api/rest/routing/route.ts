@@ -5,6 +5,7 @@
  * diverge.
  */
 import * as z from 'zod';
+import type { StoreLimits } from '../../../client/requests/operations.ts';
 import type { Limits } from '../../../config.ts';
 import { KvError } from '../../../errors.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
@@ -14,11 +15,16 @@ import type { MaybePromise } from '../../../record.ts';
 import type { DoorName } from '../../../service/caller.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
+import { flag } from './components.ts';
 import type { DoorCounters } from './counters.ts';
 import { jsonBody } from './json_body.ts';
+import { UnreadInput } from './unread_input.ts';
 
 export const JSON_TYPE = 'application/json';
 export const BYTES_TYPE = 'application/octet-stream';
+
+/** Parameters of every route. */
+export const COMMON_QUERY = { strict: flag.describe('Refuses unknown parameters and fields.') };
 
 export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
 /** Parameter schemas by name. Each parses a string from the request. */
@@ -30,7 +36,7 @@ type DeepReadonly<T> = T extends object ? { readonly [Name in keyof T]: DeepRead
 /** The dependencies shared by all routes. */
 export interface RouteDependencies {
   readonly service: Service;
-  readonly limits: Limits;
+  readonly limits: Limits & StoreLimits;
   readonly ports: Ports;
   readonly counters: DoorCounters;
   /** The door name that calls are attributed to. Default: rest. */
@@ -106,13 +112,24 @@ export function route<
   },
 ): Route {
   const { inPath, query, headers, body, responses, handle, ...description } = definition;
+  const unread = new UnreadInput({
+    ...description,
+    query: Object.keys({ ...query, ...COMMON_QUERY }),
+    headers: Object.keys(headers ?? {}),
+    readsBody: body !== undefined || description.bytes !== undefined,
+  });
   return {
     ...description,
     parameters: { path: inPath ?? {}, query: query ?? {}, header: headers ?? {} },
     body,
     responses,
     run: (incoming) => {
-      const { door, path, request, answer, options, id } = incoming;
+      const { path, request, answer, options, id } = incoming;
+      const inQuery = (name: string): string | undefined => request.query.get(name) ?? undefined;
+      let { door } = incoming;
+      if (parseParams(COMMON_QUERY, inQuery).strict)
+        door = { ...door, limits: { ...door.limits, strict: true } };
+      unread.check(request, door.limits.strict);
       return handle({
         // List the fields explicitly, because an object spread is several times slower.
         door,
@@ -121,7 +138,7 @@ export function route<
         options,
         id,
         path: parseParams(inPath, (name) => path.get(name)),
-        query: parseParams(query, (name) => request.query.get(name) ?? undefined),
+        query: parseParams(query, inQuery),
         headers: parseParams(headers, (name) => request.header(name)),
         // The cast is safe: without a schema, `Body` defaults to undefined.
         body: (body === undefined ? undefined : jsonBody(request.body, body)) as Body,

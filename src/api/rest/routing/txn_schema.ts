@@ -12,7 +12,9 @@ import { decodeBase64 } from '../../base64.ts';
 import { component, count, Entry, encoding, revision } from './components.ts';
 import { leaseId } from './parameters.ts';
 
-const ENCODING = 'Encoding';
+const ENCODED_FIELDS = ['key', 'value', 'prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'].map(
+  (name) => [name, `${name}Encoding`] as const,
+);
 const RELATIONS = ['=', '!=', '>', '<'] as const;
 
 const text = z.string().optional();
@@ -21,8 +23,10 @@ const number = count.optional();
 const ttlMs = count.describe('Milliseconds; 0: never expires.');
 const KEY = { key: z.string(), keyEncoding: encoding };
 const PREVIOUS = { prevKv: flag.describe('Shows what was there before.') };
-const BOUNDS = {
+const SELECTION = {
   ...{
+    key: text,
+    keyEncoding: encoding,
     prefix: text,
     prefixEncoding: encoding,
     start: text,
@@ -38,7 +42,7 @@ const PLAIN_PUT = {
   ...{ type: z.literal('put'), ...KEY },
   ...{ value: text, valueEncoding: encoding, ttlMs: ttlMs.optional(), lease: leaseId.optional() },
 };
-const Delete = z.looseObject({ type: z.literal('delete'), ...KEY, ...PREVIOUS });
+const PLAIN_DELETE = { type: z.literal('delete'), ...KEY };
 const nested = z.array(z.lazy(() => Operation));
 
 const Compare = component(
@@ -71,13 +75,14 @@ const Operation: z.ZodType<TxnOperation> = component(
       'type',
       [
         z.looseObject({ ...PLAIN_PUT, ...PREVIOUS, ignoreValue: flag, ignoreLease: flag }),
-        Delete,
-        z.looseObject({ type: z.literal('deleteRange'), ...BOUNDS, ...PREVIOUS }),
+        z.looseObject({ ...PLAIN_DELETE, ...PREVIOUS }),
+        z.looseObject({ type: z.literal('deleteRange'), ...SELECTION, ...PREVIOUS }),
         z.looseObject({ type: z.literal('get'), ...KEY, revision: number }),
         z.looseObject({
-          ...{ type: z.literal('range'), key: text, keyEncoding: encoding, ...BOUNDS, revision: number },
+          ...{ type: z.literal('range'), ...SELECTION, revision: number },
           ...{
             limit: number,
+            reverse: flag,
             keysOnly: flag,
             withTotal: flag,
             counted: flag.meta({ deprecated: true }),
@@ -103,10 +108,12 @@ export const Txn = component(
 
 export const Batch = component(
   'Batch',
-  z.object({
+  z.looseObject({
     operations: z.array(
       z
-        .discriminatedUnion('type', [z.looseObject(PLAIN_PUT), Delete], { error: 'put, delete' })
+        .discriminatedUnion('type', [z.looseObject(PLAIN_PUT), z.looseObject(PLAIN_DELETE)], {
+          error: 'put, delete',
+        })
         .transform((input) => decodeBase64Fields(input) as BatchOperation),
     ),
   }),
@@ -118,12 +125,11 @@ export const Batch = component(
  */
 function decodeBase64Fields(input: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
   const fields = { ...input };
-  for (const name of Object.keys(input)) {
-    if (!name.endsWith(ENCODING)) continue;
-    const encoded = name.slice(0, -ENCODING.length);
-    const value = input[encoded];
-    delete fields[name];
-    if (typeof value === 'string') fields[encoded] = decodeBase64(encoded, value);
+  for (const [name, marker] of ENCODED_FIELDS) {
+    if (input[marker] !== 'base64') continue;
+    const value = input[name];
+    delete fields[marker];
+    if (typeof value === 'string') fields[name] = decodeBase64(name, value);
   }
   return fields;
 }
