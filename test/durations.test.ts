@@ -1,7 +1,7 @@
 /** Tests the parsing of human-readable durations. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../src/errors.ts';
-import { formatDuration, parseDurationMs } from '../src/foundation/durations.ts';
+import { formatDuration, parseDurationMs, parseRetentionMs } from '../src/foundation/durations.ts';
 import { test } from './suite.ts';
 
 test('with a unit, in any case and with a space; without one they are milliseconds', () => {
@@ -24,6 +24,19 @@ test('with a unit, in any case and with a space; without one they are millisecon
       text,
     );
   }
+});
+
+test('rejects M, which can mean minutes or months', () => {
+  for (const parse of [parseDurationMs, parseRetentionMs]) {
+    assert.throws(() => parse('--keep', '6M'), /minutes or months: write 6m or 180d/);
+    assert.equal([parse('--keep', '6MIN'), parse('--keep', '6MS')], [360_000, 6]);
+  }
+});
+
+test('rejects a retention period without a unit', () => {
+  for (const text of ['30', ' 0.5 ', '604800000'])
+    assert.throws(() => parseRetentionMs('--keep', text), /needs a unit/);
+  assert.is(parseRetentionMs('--keep', '30d'), 2_592_000_000);
 });
 
 test('are shown exactly', () => {

@@ -16,11 +16,29 @@ const DISPLAY_UNITS = [
  */
 export function parseDurationMs(name: string, text: string, minMs = 1): number {
   const [, digits = '', unit = 'ms'] = DURATION.exec(text.trim()) ?? [];
+  if (unit === 'M')
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `${name} is ${JSON.stringify(text)}, which can mean minutes or months: write ${digits}m or ${Number(digits) * 30}d`,
+    );
   const value = Math.round(Number(digits) * UNITS[unit.toLowerCase() as keyof typeof UNITS]);
   if (digits !== '' && Number.isSafeInteger(value) && value >= minMs) return value;
   throw new KvError(
     'INVALID_ARGUMENT',
     `${name} is ${JSON.stringify(text)}, allowed: a time such as 500ms, 5s, 10m or 2h${minMs > 0 ? '' : ', or 0'}`,
+  );
+}
+
+/**
+ * Parses a duration after which data is deleted. A bare number is rejected, because it may be meant as days.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function parseRetentionMs(name: string, text: string): number {
+  const [, digits, unit] = DURATION.exec(text.trim()) ?? [];
+  if (digits === undefined || unit !== undefined) return parseDurationMs(name, text);
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `${name} is ${JSON.stringify(text)} and needs a unit, such as ${digits}d or ${digits}h`,
   );
 }
 

@@ -211,4 +211,16 @@ test('places are taken as people type them, and others are refused', async () =>
   assert.match(error.message, /must be a URL/);
 });
 
+test('rejects a place that can be read in two ways', async () => {
+  const open = (place: string) => openTarget(place, { ports: realPorts(), env: {} });
+  const urls = ['s3:/bucket', 's3:bucket', 's3//bucket', 'gs://b', 'https://b.example/x', 'arn:aws:s3:::b'];
+  const files = ['file://', 'file://backup/x', 'file:backup', 'file:///a#b', 'file:///100%'];
+  const paths = ['~', '~/x', '$HOME/x', '"x"', 'nas:/backup', 'me@nas:backup', '', ' '];
+  for (const place of [...urls, ...files, ...paths])
+    assert.is((await failureOf(open(place))).code, 'INVALID_ARGUMENT', place);
+  for (const place of ['./~/x', './s3:/bucket', 's3/bucket', 'backup-10:00'])
+    assert.is((await open(place)).displayName, join(process.cwd(), place));
+  assert.is((await open('file:///mnt/a%20b')).displayName, '/mnt/a b');
+});
+
 test.run();

@@ -35,10 +35,30 @@ test('what is no moment, or lies ahead, is refused with what is allowed', async 
     '5',
     '5 ago',
     '2 weeks ago',
+    '01/02/2026',
+    '202612181000',
+    '1797589800',
+    '6M ago',
+    '2026-12-17T10:00+99',
   ];
   for (const text of wrong) assert.is(await codeOf(() => parseToIso(text)), 'INVALID_ARGUMENT');
   assert.is(await codeOf(() => parseToIso('2026-12-18T12:31Z')), 'INVALID_ARGUMENT');
   assert.is(await codeOf(() => parseToIso('2026-12-19')), 'INVALID_ARGUMENT');
+});
+
+test('rejects a local time that a clock change repeats or skips', () => {
+  const zone = process.env['TZ'];
+  process.env['TZ'] = 'Europe/Berlin';
+  try {
+    assert.throws(() => parseToIso('2026-10-25 02:30'), /repeats.*T00:30:00.000Z or 2026-10-25T01:30/);
+    assert.throws(() => parseToIso('2026-03-29 02:30'), /skips/);
+    assert.is(parseToIso('2026-10-25 01:59'), '2026-10-24T23:59:00.000Z');
+    assert.is(parseToIso('2026-10-25 03:00'), '2026-10-25T02:00:00.000Z');
+    assert.is(parseToIso('2026-10-25 02:30+02'), '2026-10-25T00:30:00.000Z');
+  } finally {
+    if (zone === undefined) delete process.env['TZ'];
+    else process.env['TZ'] = zone;
+  }
 });
 
 test.run();

@@ -7,6 +7,13 @@ import type { ArchiveTarget } from '../archive/archive_target.ts';
 import type { Environment } from './credential_types.ts';
 import { DirectoryTarget } from './directory_target.ts';
 
+/** Relative paths that are more likely meant as something else. A leading `./` selects the directory. */
+const AMBIGUOUS_PLACES: readonly (readonly [pattern: RegExp, reading: string])[] = [
+  [/^(s3[an]?|gcs|gs|az|https?|file)(:|;|\/\/)|^arn:/i, 'a URL'],
+  [/^[^/\\]{2,}:[/\\]|^[\w.-]+@[\w.-]+:/, 'a URL or a path on another host'],
+  [/^(~|\$[{(a-z_]|%\w+%|["'])/i, 'a path that no shell has expanded'],
+];
+
 export interface TargetOptions {
   readonly ports: Ports;
   readonly env: Environment;
@@ -23,21 +30,28 @@ export async function openTarget(
   { ports, env, create = false }: TargetOptions,
 ): Promise<ArchiveTarget> {
   const trimmed = text.trim();
-  const [, scheme = ''] = /^([a-z][a-z0-9+.-]+):\/\//i.exec(trimmed) ?? [];
-  if (scheme.toLowerCase() === 's3') {
+  if (/^s3:\/\//i.test(trimmed)) {
     const location = parseS3Url(trimmed);
     // Imported lazily, because directory targets do not need it.
     const { S3Target } = await import('./s3_target.ts');
     return new S3Target(location, env, ports);
   }
-  if (trimmed === '' || (scheme !== '' && scheme.toLowerCase() !== 'file'))
-    throw new KvError(
-      'INVALID_ARGUMENT',
-      `${JSON.stringify(text)} is no place for a backup, allowed: a directory, or s3://BUCKET/PREFIX`,
-    );
-  const target = new DirectoryTarget(resolve(scheme === '' ? trimmed : fileURLToPath(trimmed)), ports);
+  const target = new DirectoryTarget(parseDirectory(trimmed), ports);
   if (create) await target.prepare();
   return target;
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+function parseDirectory(text: string): string {
+  if (/^file:\/\/(localhost)?\/[^?#]+$/i.test(text) && !/%(?![0-9a-f]{2})|%2f/i.test(text))
+    return resolve(fileURLToPath(text));
+  const reading = AMBIGUOUS_PLACES.find(([pattern]) => pattern.test(text))?.[1];
+  if (text !== '' && reading === undefined) return resolve(text);
+  const hint = reading === undefined ? '' : `; it looks like ${reading}: begin a directory with / or ./`;
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `${JSON.stringify(text)} is no place for a backup, allowed: a directory, or s3://BUCKET/PREFIX${hint}`,
+  );
 }
 
 /** @throws KvError INVALID_ARGUMENT */

@@ -4,7 +4,7 @@ import { hostname } from 'node:os';
 import type { Archiver, HeldLock } from '../../backup/archiver/archiver.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { connect, resolveTransport } from '../../connect.ts';
-import { parseDurationMs } from '../../foundation/durations.ts';
+import { parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
 import { endpointsOf, type GlobalOptions, resolveCredentials, tlsOf } from '../endpoints.ts';
 import { EXIT_FAILED, note } from '../terminal/output.ts';
 import { onSignals } from '../terminal/signals.ts';
@@ -26,7 +26,7 @@ const LOCK_PREFIX = 'kvorum/backup/';
 
 export async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<void> {
   const snapshotEveryMs = parseDurationMs('--every', flags.every, MIN_SNAPSHOT_INTERVAL_MS);
-  const keepMs = flags.keep.trim() === 'forever' ? undefined : parseDurationMs('--keep', flags.keep);
+  const keepMs = flags.keep.trim() === 'forever' ? undefined : parseRetentionMs('--keep', flags.keep);
   const logEveryMs = parseDurationMs('--log-every', flags.logEvery);
   const leaseTtlMs = parseDurationMs('--takeover-after', flags.takeoverAfter, MIN_LEASE_TTL_MS);
   const credentials = await resolveCredentials(globals);

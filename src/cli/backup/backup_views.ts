@@ -10,7 +10,7 @@ import { healthOf } from '../../backup/archive_health.ts';
 import { pruneArchive } from '../../backup/archiver/prune_archive.ts';
 import { verifyArchive } from '../../backup/verify_archive.ts';
 import { KvError } from '../../errors.ts';
-import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
+import { formatDuration, parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
 
@@ -138,7 +138,7 @@ export async function verifyBackup(flags: VerifyFlags, isJson: boolean): Promise
 }
 
 export async function pruneBackup(flags: PruneFlags, isJson: boolean): Promise<void> {
-  const keepMs = parseDurationMs('--keep', flags.keep);
+  const keepMs = parseRetentionMs('--keep', flags.keep);
   const { target, ports } = await openArchive(flags);
   const dryRun = flags.dryRun === true;
   const names = await pruneArchive(target, { keepMs, nowMs: ports.clock.wallMs(), dryRun });

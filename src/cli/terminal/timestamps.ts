@@ -22,19 +22,21 @@ const LONG_UNITS: Readonly<Record<string, string>> = {
   day: 'd',
   days: 'd',
 };
-/** A smaller bare number is unlikely to be a Unix time in milliseconds. */
-const MIN_EPOCH_MS = 1e11;
+/** A smaller bare number may be a revision, Unix seconds or a date such as 202612181000. */
+const MIN_EPOCH_MS = 1e12;
+const DAY_MS = 86_400_000;
+const MAX_OFFSET_MINUTES = 14 * 60;
 
 /**
  * Returns the Unix time in milliseconds.
- * @throws KvError INVALID_ARGUMENT if the time is malformed or in the future
+ * @throws KvError INVALID_ARGUMENT if the time is malformed, ambiguous or in the future
  */
 export function parseTimestamp(name: string, text: string, nowMs: number): number {
   const input = text.trim();
   const moment =
     input.toLowerCase() === 'now'
       ? nowMs
-      : (parseDate(input, nowMs) ?? parseRelativeTime(name, input, nowMs));
+      : (parseDate(name, input, nowMs) ?? parseRelativeTime(name, input, nowMs));
   if (moment === undefined) throw invalidTimeError(name, text);
   if (moment <= nowMs) return moment;
   const isoTime = `${new Date(moment).toISOString()}`;
@@ -60,7 +62,7 @@ function parseRelativeTime(name: string, input: string, nowMs: number): number |
 }
 
 /** Returns undefined if the text is not a valid date or time of day. */
-function parseDate(input: string, nowMs: number): number | undefined {
+function parseDate(name: string, input: string, nowMs: number): number | undefined {
   const match = DATE.exec(input);
   if (match === null || (match[1] === undefined && match[4] === undefined)) return undefined;
   const zone = match[8]?.toLowerCase();
@@ -83,8 +85,27 @@ function parseDate(input: string, nowMs: number): number | undefined {
   const isValidDate =
     month >= 1 && month <= 12 && day >= 1 && day <= new Date(Date.UTC(year, month, 0)).getUTCDate();
   if (!isValidDate || hour > 23 || minute > 59 || second > 59) return undefined;
-  if (isLocal) return new Date(year, month - 1, day, hour, minute, second, ms).getTime();
-  return Date.UTC(year, month - 1, day, hour, minute, second, ms) - offsetMinutes * 60_000;
+  const asUtcMs = Date.UTC(year, month - 1, day, hour, minute, second, ms);
+  // A date without a time means the start of that day, even if a clock change skips or repeats midnight.
+  if (isLocal && match[4] === undefined) return new Date(year, month - 1, day).getTime();
+  if (isLocal) return resolveLocalTime(name, input, asUtcMs);
+  return Math.abs(offsetMinutes) > MAX_OFFSET_MINUTES ? undefined : asUtcMs - offsetMinutes * 60_000;
+}
+
+/**
+ * @param asUtcMs The local date and time, read as if they were UTC.
+ * @throws KvError INVALID_ARGUMENT if a clock change repeats or skips the time
+ */
+function resolveLocalTime(name: string, input: string, asUtcMs: number): number {
+  const withOffsetAt = (atMs: number): number => asUtcMs + new Date(atMs).getTimezoneOffset() * 60_000;
+  const readings = [...new Set([withOffsetAt(asUtcMs - DAY_MS), withOffsetAt(asUtcMs + DAY_MS)])];
+  const valid = readings.filter((atMs) => withOffsetAt(atMs) === atMs);
+  if (valid.length === 1) return valid[0]!;
+  const choices = readings.map((atMs) => new Date(atMs).toISOString()).join(' or ');
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `${name} is ${JSON.stringify(input)}, which a clock change ${valid.length === 0 ? 'skips' : 'repeats'} in the local time zone: write ${choices}`,
+  );
 }
 
 function zoneOffsetMinutes(zone: string): number {
