@@ -58,8 +58,10 @@ test('it says when only a backup helps, and still lists the damage', async () =>
 test('it sets a lost log aside', async () => {
   const path = await crashedAfter('put');
   rmSync(join(path, 'log'), { recursive: true });
-  const { status, stderr } = await kvorum(['check', '--salvage', path]);
+  const { status, stdout, stderr } = await kvorum(['check', '--salvage', path]);
   assert.match(stderr, 'the store goes on after entry');
+  assert.match(stdout, /LOST: .*an unknown number of writes/);
+  assert.not.match(stdout + stderr, 'sound');
   assert.is(status, 0);
 });
 

@@ -168,10 +168,29 @@ test('of a damaged log the part before the damage is kept, and the damage is tol
   assert.is(survey.damages.length, 1);
   assert.match(survey.damages[0]!, segment);
   assert.ok(survey.lastIndex < lastIndex);
-  assert.ok(await recover(disk));
+  assert.is(survey.loss?.entries, lastIndex - survey.lastIndex);
+  assert.is((await recover(disk))?.loss, survey.loss?.message);
   await withNodeOn(disk, async (lab) => {
     assert.is(text(await lab.node(2).store.get('k3')), '3');
   });
+});
+
+test('keeps the whole log when the tables hold the damaged entry', async () => {
+  const whole = await sharedSurvivor;
+  const disk = whole.disk.fork();
+  const segment = `${PATH}/log/${(await disk.list(`${PATH}/log`))[0]}`;
+  disk.damage(segment, Buffer.from(await disk.readFile(segment)).indexOf('k10'), 1);
+  const { damages, loss } = await inspectSurvivor(disk, PATH);
+  assert.equal([damages.length, loss], [1, undefined]);
+  await recover(disk);
+  await assertRecovered(disk, whole);
+});
+
+test('names a damaged table before the recovery is confirmed', async () => {
+  const disk = (await sharedSurvivor).disk.fork();
+  const table = `${PATH}/tree/tables/${(await disk.list(`${PATH}/tree/tables`))[0]}`;
+  disk.damage(table, 20, 1);
+  assert.match((await inspectSurvivor(disk, PATH)).damages.join(), table);
 });
 
 test('a file system without second names gets copies of the tables', async () => {

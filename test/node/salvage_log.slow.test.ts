@@ -5,23 +5,26 @@
 
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
+import type { KvError } from '../../src/errors.ts';
+import { readIdentity } from '../../src/node/directory/identity.ts';
+import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { salvage as salvageDirectory } from '../../src/node/offline/salvage.ts';
 import type { SalvagedLog } from '../../src/node/offline/salvage_log.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { text } from '../bytes.ts';
-import { failureOf } from '../outcomes.ts';
+import { failureOf, rejects } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
-import { VirtualPorts } from '../storage/log/log_fixture.ts';
 import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
 const KIB = 1024;
 const KEYS = 40;
+const SWAP_OPERATIONS = 36;
 const CONFIG = { storage: { segmentSizeBytes: 256 * KIB, preallocateBytes: 16 * KIB } };
 
 /** Returns the disk of a stopped store. Half its keys are flushed and the rest are only in the log. */
@@ -36,17 +39,17 @@ async function stoppedStoreDisk(): Promise<MemoryDisk> {
   return lab.disks.get(1)!;
 }
 
-async function salvage(disk: MemoryDisk): Promise<SalvagedLog> {
+async function salvage(disk: MemoryDisk, treeState = 'sound'): Promise<SalvagedLog> {
   const logs: SalvagedLog[] = [];
   const tree = await salvageDirectory({
     disk,
     path: 'node-1',
-    ports: new VirtualPorts(),
+    ports: testPorts,
     config: parseConfig(CONFIG),
     onLogSalvaged: (log) => logs.push(log),
     onKeyRestarted: () => assert.unreachable('no table is damaged'),
   });
-  assert.equal([tree.state, logs.length], ['sound', 1]);
+  assert.equal([tree.state, logs.length], [treeState, 1]);
   return logs[0]!;
 }
 
@@ -68,7 +71,8 @@ async function countSurvivingKeys(disk: MemoryDisk): Promise<number> {
       assert.is(count, i, `k${i} is there, but not all before it`);
       count++;
     }
-    await store.put('after', 'it');
+    const { revision } = await store.put('after', 'it');
+    assert.ok(revision > KEYS + 1, `revision ${revision} was handed out before`);
     return count;
   } finally {
     await lab.stop();
@@ -78,6 +82,69 @@ async function countSurvivingKeys(disk: MemoryDisk): Promise<number> {
 async function segmentsOf(disk: MemoryDisk): Promise<string[]> {
   return (await disk.list('node-1/log')).map((name) => `node-1/log/${name}`);
 }
+
+async function damageValue(disk: MemoryDisk, key: number, files?: readonly string[]): Promise<void> {
+  for (const file of files ?? (await segmentsOf(disk))) {
+    const at = Buffer.from(await disk.readFile(file)).indexOf(`k${key}`);
+    if (at >= 0) return disk.damage(file, at + KIB, 1);
+  }
+  assert.unreachable(`no file holds k${key}`);
+}
+
+const lossesOf = async (disk: MemoryDisk): Promise<readonly string[]> =>
+  (await checkDirectory(disk, 'node-1', () => undefined)).losses;
+
+test('keeps every write when the tables hold the damaged entry, and counts the loss otherwise', async () => {
+  const whole = await stoppedStoreDisk();
+  for (const key of [KEYS / 2 - 1, KEYS / 2, KEYS - 5, KEYS - 1]) {
+    const disk = whole.fork();
+    await damageValue(disk, key);
+    const { loss } = await salvage(disk);
+    const kept = key < KEYS / 2 ? KEYS : key;
+    assert.is(await countSurvivingKeys(disk), kept);
+    assert.is((await lossesOf(disk)).length, kept === KEYS ? 0 : 1);
+    if (kept === KEYS) assert.is(loss, undefined);
+    else {
+      assert.match(loss ?? '', new RegExp(`^${KEYS - kept} entries .* with ${KEYS - kept - 1} writes$`));
+      assert.is.not(
+        (await readIdentity(disk, 'node-1'))?.clusterId,
+        (await readIdentity(whole, 'node-1'))?.clusterId,
+      );
+    }
+  }
+});
+
+test('says that it cannot count the loss when the end of the log is gone', async () => {
+  const disk = await stoppedStoreDisk();
+  for (const file of (await segmentsOf(disk)).slice(3)) await disk.remove(file);
+  assert.match((await salvage(disk)).loss ?? '', 'an unknown number of writes');
+  assert.ok((await countSurvivingKeys(disk)) < KEYS);
+});
+
+test('salvages the log when a table is damaged too', async () => {
+  const disk = await stoppedStoreDisk();
+  await damageValue(disk, KEYS - 2);
+  const [table] = await disk.list('node-1/tree/tables');
+  disk.damage(`node-1/tree/tables/${table}`, 30 * KIB, 1);
+  assert.match((await salvage(disk, 'damaged')).loss ?? '', /^2 entries/);
+});
+
+test('refuses when the tables are gone and the log cannot replace them', async () => {
+  const disk = await stoppedStoreDisk();
+  await disk.remove((await segmentsOf(disk))[0]!);
+  await disk.removeTree('node-1/tree');
+  assert.match((await rejects(salvage(disk), 'CORRUPT')).message, /holds no data|the tree is lost/);
+});
+
+test('refuses when only the log shows that the node has a peer', async () => {
+  const lab = await ClusterLab.start(1, CONFIG);
+  await lab.node(1).store.put('k0', 'x'.repeat(2 * KIB));
+  await lab.join(lab.node(1));
+  const disk = lab.disks.get(1)!.fork();
+  await lab.stop();
+  await damageValue(disk, 0);
+  assert.match((await rejects(salvage(disk), 'INVALID_ARGUMENT')).message, 'member of a cluster');
+});
 
 test('what the tree holds and what the log has left after it is kept, wherever the damage is', async () => {
   const whole = await stoppedStoreDisk();
@@ -103,25 +170,41 @@ test('what the tree holds and what the log has left after it is kept, wherever t
   }
 });
 
-test('a crash at any operation of it is made good by asking again', async () => {
-  const whole = await stoppedStoreDisk();
-  const segments = await segmentsOf(whole);
-  whole.damage(segments[2]!, 100 * KIB, 1);
-  const expected = whole.fork();
-  const before = expected.operations;
-  const { lastIndex } = await salvage(expected);
-  const total = expected.operations - before;
-  for (let at = 1; at <= total; at++) {
-    const disk = whole.fork();
-    disk.crashAt(at);
-    await failureOf(salvage(disk));
-    disk.crash(LOSS_RULES[at % LOSS_RULES.length]!, seeded(at));
-    const again = await salvage(disk).catch((error: Error) => error);
-    if (again instanceof Error) assert.match(again.message, 'is sound', `operation ${at} of ${total}`);
-    else assert.is(again.lastIndex, lastIndex, `operation ${at} of ${total}`);
-    assert.equal((await checkDirectory(disk, 'node-1', () => undefined)).damages, [], `operation ${at}`);
-  }
-});
+for (const [what, key] of [
+  ['nothing', 15],
+  ['writes', 30],
+] as const) {
+  test(`finishes after a crash and a start at any operation, when it loses ${what}`, async () => {
+    const whole = await stoppedStoreDisk();
+    await damageValue(whole, key);
+    const expected = whole.fork();
+    const before = expected.operations;
+    const { lastIndex, loss } = await salvage(expected);
+    const total = expected.operations - before;
+    const losses = await lossesOf(expected);
+    // The first operations only build new files beside the old ones.
+    for (let at = 1; at <= total; at += at < total - SWAP_OPERATIONS ? 5 : 1) {
+      const where = `operation ${at} of ${total}`;
+      const disk = whole.fork();
+      disk.crashAt(at);
+      await failureOf(salvage(disk));
+      disk.crash(LOSS_RULES[at % LOSS_RULES.length]!, seeded(at));
+      const started = await openStorage({
+        disk,
+        path: 'node-1',
+        config: parseConfig(CONFIG),
+        ports: testPorts,
+        create: () => Promise.reject(new Error('the store is gone')),
+      }).catch((error: KvError) => assert.is(error.code, 'CORRUPT', where));
+      await started?.close();
+      const again = await salvage(disk).catch((error: Error) => error);
+      if (again instanceof Error) assert.match(again.message, 'is sound', where);
+      else assert.equal([again.lastIndex, again.loss, started], [lastIndex, loss, undefined], where);
+      const report = await checkDirectory(disk, 'node-1', () => undefined);
+      assert.equal([report.damages, report.losses], [[], losses], where);
+    }
+  });
+}
 
 test('a sound log is left alone, and so is that of a member of a cluster', async () => {
   const disk = await stoppedStoreDisk();

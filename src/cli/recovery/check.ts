@@ -9,6 +9,7 @@ import { messageOf } from '../../errors.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson } from '../terminal/output.ts';
+import { type ConfigFlag, configOption, offlineConfig } from './offline_config.ts';
 
 const MAX_DISPLAY_KEY_BYTES = 60;
 
@@ -21,9 +22,10 @@ export function addCheck(program: Command): void {
       '--salvage',
       'for a store of one node: keep what can be read of a damaged log, and replay past a damaged block',
     )
+    .addOption(configOption())
     .addHelpText('after', '\nExample:\n  kvorum check ./data/node-1')
-    .action(async (directory: string, { salvage }: { salvage?: boolean }) => {
-      if (salvage === true) await salvageDirectory(directory);
+    .action(async (directory: string, flags: ConfigFlag & { salvage?: boolean }) => {
+      if (flags.salvage === true) await salvageDirectory(directory, flags);
       // Imported lazily, because other commands do not need these modules.
       const [{ checkDirectory }, { NodeDisk }, { SingleBar }] = await Promise.all([
         import('../../node/offline/check_directory.ts'),
@@ -45,25 +47,32 @@ export function addCheck(program: Command): void {
       for (const damage of report.damages) print(damageLine(damage));
       for (const finding of report.notes) print(`note: ${damageLine(finding)}`);
       const { files, node } = report;
-      const found = report.damages.length === 0 ? 'sound' : `${report.damages.length} damages`;
+      for (const loss of report.losses) print(`LOST: ${loss}`);
+      const undamaged = report.losses.length === 0 ? 'sound' : 'no damage is left, but writes were lost';
+      const found = report.damages.length === 0 ? undamaged : `${report.damages.length} damages`;
       print(`node ${node.nodeId} of cluster ${node.clusterId}: ${files} files checked: ${found}`);
     });
 }
 
-async function salvageDirectory(path: string): Promise<void> {
-  const [{ salvage }, { NodeDisk }, { parseConfig }, { realPorts }] = await Promise.all([
+async function salvageDirectory(path: string, flags: ConfigFlag): Promise<void> {
+  const [{ salvage }, { NodeDisk }, { realPorts }] = await Promise.all([
     import('../../node/offline/salvage.ts'),
     import('../../storage/disk/node_disk.ts'),
-    import('../../config.ts'),
     import('../../real_ports.ts'),
   ]);
   const tree = await salvage({
     disk: new NodeDisk(),
     path,
     ports: realPorts(),
-    config: parseConfig({}),
-    onLogSalvaged: ({ lastIndex, setAside }) =>
-      note(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`),
+    config: await offlineConfig(flags),
+    onLogSalvaged: ({ lastIndex, setAside, loss }) => {
+      note(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`);
+      if (loss === undefined) note('every entry was kept');
+      else
+        note(
+          `${loss}. The store has a new cluster id and a raised revision, so that no revision is used twice`,
+        );
+    },
     onKeyRestarted: (key) => note(`key ${keyText(key)} has its newest value, and counts versions anew`),
   });
   if (tree.state === 'damaged') note('the store can start; reads of the damaged blocks will fail');

@@ -10,8 +10,9 @@ import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
 import { progressReporter } from '../terminal/progress_notes.ts';
+import { type ConfigFlag, configOption, offlineConfig } from './offline_config.ts';
 
-interface RecoverFlags {
+interface RecoverFlags extends ConfigFlag {
   readonly compare?: boolean;
   readonly yes?: boolean;
   readonly bumpRevision?: string;
@@ -30,6 +31,7 @@ export function addRecover(program: Command): void {
     .option('--compare', 'only show which of the directories holds the most, that one first')
     .option('--yes', 'do not ask')
     .option('--bump-revision <n>', 'how far the revision is raised (default 1000000000)')
+    .addOption(configOption())
     .addHelpText(
       'after',
       '\nWrites that only the lost nodes had are gone. Never start the lost nodes from their old directories again.\n' +
@@ -79,21 +81,19 @@ async function printSurvivorComparison(directories: readonly string[], isJson: b
     String(one.lastTerm),
     String(one.lastIndex),
     timeText(one),
-    one.damages.length === 0 ? 'sound' : 'damaged log',
+    one.damages.length === 0 ? 'sound' : 'damaged',
   ]);
   print(table([['directory', 'node', 'term', 'last entry', 'written', 'state'], ...rows]));
   note(`${sorted[0]!.path} holds the most: kvorum recover ${sorted[0]!.path}`);
 }
 
 async function recover(directory: string, flags: RecoverFlags, isJson: boolean): Promise<void> {
-  const [{ recoverDirectory }, { DEFAULT_BUMP_REVISION }, { NodeDisk }, { parseConfig }, { realPorts }] =
-    await Promise.all([
-      import('../../node/offline/recover.ts'),
-      import('../../node/offline/raised_revision.ts'),
-      import('../../storage/disk/node_disk.ts'),
-      import('../../config.ts'),
-      import('../../real_ports.ts'),
-    ]);
+  const [{ recoverDirectory }, { DEFAULT_BUMP_REVISION }, { NodeDisk }, { realPorts }] = await Promise.all([
+    import('../../node/offline/recover.ts'),
+    import('../../node/offline/raised_revision.ts'),
+    import('../../storage/disk/node_disk.ts'),
+    import('../../real_ports.ts'),
+  ]);
   const { bumpRevision } = flags;
   const ports = realPorts();
   const progressLine = (done: number, total: number): string =>
@@ -103,7 +103,7 @@ async function recover(directory: string, flags: RecoverFlags, isJson: boolean):
     disk: new NodeDisk(),
     path: resolve(directory),
     ports,
-    config: parseConfig({}),
+    config: await offlineConfig(flags),
     onProgress: isJson ? undefined : progressReporter(ports.clock, progressLine),
     bumpRevision:
       bumpRevision === undefined
@@ -139,7 +139,8 @@ function warningsOf(survivor: Survivor): string[] {
     lines.push(
       `The entries from ${committedIndex + 1} on are kept, though this node did not know that a majority had them: their writes may have been answered with an error, or not at all.`,
     );
-  for (const damage of damages) lines.push(`DAMAGED, and what follows is lost: ${damage}`);
+  for (const damage of damages) lines.push(`DAMAGED: ${damage}`);
+  if (survivor.loss !== undefined) lines.push(`LOST: ${survivor.loss.message}`);
   if (lost.length > 0)
     lines.push(
       `Never start ${lost.map(({ id, clientAddress }) => `node ${id} (${clientAddress})`).join(', ')} from the old directories again: together they could go on as the old cluster.`,
@@ -151,8 +152,8 @@ const lostMembers = ({ configuration, identity }: Survivor): Survivor['configura
   configuration.members.filter(({ id }) => id !== identity.nodeId);
 
 function asJson(survivor: Survivor): object {
-  const { path, identity, lastTerm, lastIndex, committedIndex, timeMs, damages } = survivor;
+  const { path, identity, lastTerm, lastIndex, committedIndex, timeMs, damages, loss } = survivor;
   const { nodeId, clusterId } = identity;
   const others = lostMembers(survivor);
-  return { path, nodeId, clusterId, lastTerm, lastIndex, committedIndex, timeMs, damages, others };
+  return { path, nodeId, clusterId, lastTerm, lastIndex, committedIndex, timeMs, damages, loss, others };
 }

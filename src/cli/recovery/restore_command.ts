@@ -11,6 +11,7 @@ import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { parseMembers } from '../serve.ts';
 import { print, printJson } from '../terminal/output.ts';
 import { parseTimestamp } from '../terminal/timestamps.ts';
+import { configOption, offlineConfig } from './offline_config.ts';
 import { type PrefixFlags, restorePrefixCommand } from './restore_prefix_command.ts';
 
 interface RestoreFlags extends PrefixFlags {
@@ -38,6 +39,7 @@ export function addRestore(program: Command): void {
     .option('--encrypt-key-file <file>', 'the key of an encrypted archive')
     .option('--at <time>', 'the store as of then: 2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago"')
     .option('--revision <n>', 'the store as of this revision')
+    .addOption(configOption())
     .optionsGroup('For a new cluster:')
     .option('--data <directory>', 'the directory to make; it must be missing or empty')
     .option('--listen <host:port>', 'where clients will reach the node, alone', '127.0.0.1:7400')
@@ -147,10 +149,12 @@ async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOption
       ? [{ id: 1, peerAddress: peerListen, clientAddress: listen }]
       : parseMembers(cluster);
   checkFounders(members);
+  // Validates the addresses.
+  parseConfig({ server: { clientListen: listen, peerListen } });
   return {
     disk: new NodeDisk(),
     ports: realPorts(),
-    config: parseConfig({ storage: { tree }, server: { clientListen: listen, peerListen } }),
+    config: await offlineConfig(flags, tree),
     path: resolve(data),
     nodeId: positiveInteger('--id', id),
     members,

@@ -12,8 +12,9 @@ import type { ReplayTarget } from '../../node/offline/replay.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
 import { displayKey, note, parseKeyArgument, print, printJson, table } from '../terminal/output.ts';
+import { type ConfigFlag, offlineConfig } from './offline_config.ts';
 
-export interface PrefixFlags {
+export interface PrefixFlags extends ConfigFlag {
   readonly from?: string;
   readonly encryptKeyFile?: string;
   readonly prefix?: string;
@@ -74,35 +75,32 @@ export async function restorePrefixCommand(
 async function openPastKeys(
   store: Store,
   prefix: string | Uint8Array,
-  { from, encryptKeyFile }: PrefixFlags,
+  flags: PrefixFlags,
   moment: ReplayTarget,
   isQuiet: boolean,
 ): Promise<PastKeys> {
+  const { from, encryptKeyFile } = flags;
   if (from === undefined) {
     const { revision, timeMs: atTimeMs } = moment;
     return { read: () => store.scan({ prefix, revision, atTimeMs }), close: async () => undefined };
   }
-  const [
-    { openRestoreSource },
-    { openAtPointInTime },
-    { scanPrefix },
-    { NodeDisk },
-    { parseConfig },
-    { realPorts },
-  ] = await Promise.all([
-    import('./restore_source.ts'),
-    import('../../node/offline/past_store.ts'),
-    import('../../node/offline/past_entries.ts'),
-    import('../../storage/disk/node_disk.ts'),
-    import('../../config.ts'),
-    import('../../real_ports.ts'),
-  ]);
+  const [{ openRestoreSource }, { openAtPointInTime }, { scanPrefix }, { NodeDisk }, { realPorts }] =
+    await Promise.all([
+      import('./restore_source.ts'),
+      import('../../node/offline/past_store.ts'),
+      import('../../node/offline/past_entries.ts'),
+      import('../../storage/disk/node_disk.ts'),
+      import('../../real_ports.ts'),
+    ]);
   const archived = await openRestoreSource(from, encryptKeyFile, moment, isQuiet);
   const directory = await mkdtemp(join(tmpdir(), 'kvorum-restore-'));
   const removeDirectory = (): Promise<void> => rm(directory, { recursive: true, force: true });
   try {
     const treeOptions = { disk: new NodeDisk(), path: join(directory, 'tree'), ports: realPorts() };
-    const past = await openAtPointInTime({ ...treeOptions, config: parseConfig({}) }, archived.past);
+    const past = await openAtPointInTime(
+      { ...treeOptions, config: await offlineConfig(flags) },
+      archived.past,
+    );
     const bytes = typeof prefix === 'string' ? new TextEncoder().encode(prefix) : prefix;
     return {
       read: () => scanPrefix(past, bytes),

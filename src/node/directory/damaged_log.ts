@@ -38,14 +38,16 @@ export async function hasPeers(
   return configurations.some(({ members }) => members.some(({ id }) => id !== nodeId));
 }
 
+export function memberAdvice({ nodeId }: Identity): string {
+  return (
+    'the node no longer has all that it promised to its cluster, so it does not start. Put the file back as it was, or remove the node ' +
+    `(kvorum member remove ${nodeId}) and let it join again with an empty directory`
+  );
+}
+
 /** Returns recovery advice to append to a log corruption message. */
 export async function logRecoveryAdvice(disk: Disk, path: string, identity: Identity): Promise<string> {
-  if (await hasPeers(disk, path, identity)) {
-    return (
-      'the node no longer has all that it promised to its cluster, so it does not start. Put the file back as it was, or remove the node ' +
-      `(kvorum member remove ${identity.nodeId}) and let it join again with an empty directory`
-    );
-  }
+  if (await hasPeers(disk, path, identity)) return memberAdvice(identity);
   return (
     'nobody else has what is missing. Put the file back as it was, or restore a snapshot into a new directory (kvorum restore), or go on with what can still be read ' +
     `(kvorum check --salvage ${path})`

@@ -104,9 +104,7 @@ async function open(options: OpenStorageOptions): Promise<NodeStorage> {
   const { disk, path } = options;
   try {
     await refuseForeignDirectory(disk, path);
-    // Make all directories durable first. A synced file is still lost if its directory is.
-    for (const name of ['', '/log', '/tree', '/snapshots'])
-      await makeDurableDirectory(disk, `${path}${name}`);
+    await makeDurableDirectory(disk, path);
     const lock = await disk.lock(path);
     const opened: { close(): Promise<void> }[] = [{ close: () => lock.release() }];
     try {
@@ -127,6 +125,8 @@ async function openLocked(
   const { disk, path, config, ports, logger } = options;
   await refuseInterruptedRecovery(disk, path);
   await refuseInterruptedRestore(disk, path);
+  // A synced file is still lost if its directory is.
+  for (const name of ['log', 'tree', 'snapshots']) await makeDurableDirectory(disk, `${path}/${name}`);
   let identity = await readIdentity(disk, path);
   const isNew = identity === undefined;
   if (identity === undefined) {

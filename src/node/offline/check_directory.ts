@@ -21,8 +21,10 @@ import { withReleaseHint } from '../directory/last_release.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { lockDirectory, nodeNotFoundError } from './locked_directory.ts';
+import { LOSS_FILE, readLoss } from './survivor.ts';
 
-const DAMAGED_COPY_NOTE = 'it was damaged and set aside: nothing uses it any more';
+const SET_ASIDE_NOTE = 'it was set aside: nothing uses it any more';
+const OLD_LOG_PATTERN = /^log\.before-recovery-\d+$/;
 
 export interface Damage {
   readonly file: string;
@@ -41,6 +43,8 @@ export interface CheckReport {
   readonly damages: readonly Damage[];
   /** Informational findings, such as a torn write at the end of the log or files that were not checked. */
   readonly notes: readonly Damage[];
+  /** What earlier salvages and recoveries have lost, for as long as their old files are kept. */
+  readonly losses: readonly string[];
 }
 
 /**
@@ -81,9 +85,14 @@ export async function checkDirectory(
       await checkTables(disk, `${path}/tree`, logStart, damages, notes, (tablesDone) =>
         progress(done + tablesDone, total),
       );
-    for (const name of await disk.list(path))
-      if (isDamagedTreeName(name) || DAMAGED_LOG_PATTERN.test(name))
-        notes.push({ file: `${path}/${name}`, offset: undefined, problem: DAMAGED_COPY_NOTE });
+    const losses: string[] = [];
+    for (const name of await disk.list(path)) {
+      const file = `${path}/${name}`;
+      if (isDamagedTreeName(name) || DAMAGED_LOG_PATTERN.test(name) || OLD_LOG_PATTERN.test(name))
+        notes.push({ file, offset: undefined, problem: SET_ASIDE_NOTE });
+      if (name.startsWith(`${LOSS_FILE}.before-recovery-`))
+        losses.push(`${file}: ${await readLoss(disk, file)}`);
+    }
     done += tables.length;
     for (const file of snapshots) {
       progress(done++, total);
@@ -92,7 +101,7 @@ export async function checkDirectory(
       for (const item of await verifyStateFile(disk, file)) damages.push(item);
     }
     progress(total, total);
-    return { node: { nodeId, clusterId, tree }, files: total, damages, notes };
+    return { node: { nodeId, clusterId, tree }, files: total, damages, notes, losses };
   } catch (error) {
     throw await withReleaseHint(error, disk, path);
   } finally {

@@ -5,7 +5,7 @@ import { asStorageError } from '../directory/storage_error.ts';
 
 /** The entries of a data directory that offline commands create, with their temporary and set-aside forms. */
 export const STORE_ENTRY =
-  /^(log|tree|snapshots|recovery|log\.durable|(node|epochs|lineage|release)\.json)(\.(new|recovered|salvaging|salvaged|damaged-\d+|before-recovery-\d+)(\.durable)?)?$/;
+  /^(log|loss|tree|snapshots|recovery|log\.durable|(node|epochs|lineage|release)\.json)(\.(new|recovered|salvaging|salvaged|damaged-\d+|before-recovery-\d+)(\.durable)?)?$/;
 
 export const nodeNotFoundError = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);

@@ -6,12 +6,14 @@
  *
  * Invariants:
  * - Entries are applied in log order without gaps.
+ * - An entry of release 0.1.0 names no limits. It is applied only under the limits of its node, or if its
+ *   outcome is the same under any.
  * - The memtables bound memory use.
  * - A full disk fails with NO_SPACE, whereas a node would wait for free space.
  */
 import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import type { ApplyContext } from '../../kv/model/command.ts';
+import type { ApplyContext, CommandResult } from '../../kv/model/command.ts';
 import { type KvState, StateMachine } from '../../kv/state_machine.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
@@ -23,17 +25,30 @@ import { StorageEngine } from '../../storage/engine/engine.ts';
 import { openTree } from '../../storage/open_tree.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
+import { dependsOnLimits } from '../../wire/commands/entry_limits.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { readsOf } from '../replication/entry_reads.ts';
 
 const SPACE_CHECK_MS = 200;
+
+/** What succeeds under these limits, and gets the time to live that it asks for, does so under any. */
+const STRICTEST_LIMITS = {
+  maxCommandBytes: 1024,
+  maxDeleteRangeKeys: 1,
+  maxLeaseKeys: 1,
+  minLeaseTtlMs: 3_600_000,
+};
+const LIMIT_CODES: readonly string[] = ['REQUEST_TOO_LARGE', 'LEASE_FULL', 'OVERLOADED'];
+
+/** `limitsAreKnown`: `limits` are those of the node that wrote the log. */
+export type OfflineConfig = Config & { readonly limitsAreKnown?: boolean };
 
 export interface OfflineStoreOptions {
   readonly disk: Disk;
   /** The tree's directory, for this store's exclusive use. */
   readonly path: string;
   readonly ports: Ports;
-  readonly config: Config;
+  readonly config: OfflineConfig;
   /** The initial membership. A configuration stored in the tree overrides it. */
   readonly configuration: Configuration;
   /** As in `KeyWriter`. With it, only damage that a command cannot get past fails the store. */
@@ -59,7 +74,11 @@ export class OfflineStore {
   private constructor(options: OfflineStoreOptions, engine: StorageEngine) {
     this.#options = options;
     this.#engine = engine;
-    this.#stateMachine = new StateMachine({ engine, limits: options.config.limits });
+    const { limits, limitsAreKnown } = options.config;
+    this.#stateMachine = new StateMachine({
+      engine,
+      limits: limitsAreKnown ? limits : { ...limits, ...STRICTEST_LIMITS },
+    });
     this.#configuration = options.configuration;
     engine.onFailure = (error) => {
       this.#failure ??= error;
@@ -108,7 +127,7 @@ export class OfflineStore {
   /**
    * Applies an entry's commands until the store reaches `lastRevision`. If that happens mid-entry, no further
    * entry may be applied.
-   * @throws KvError CORRUPT if earlier entries are missing; NO_SPACE, STORAGE_FAILED
+   * @throws KvError CORRUPT if earlier entries are missing; CONFIG_INVALID, NO_SPACE, STORAGE_FAILED
    */
   async apply(entry: Entry, lastRevision = Number.POSITIVE_INFINITY): Promise<void> {
     const { index, term, kind, data } = entry;
@@ -182,7 +201,9 @@ export class OfflineStore {
     let context: ApplyContext = { index, term, timeMs: reader.timeMs, limits: undefined };
     while (stateMachine.revision < lastRevision && reader.next()) {
       if (reader.limits !== context.limits) context = { ...context, limits: reader.limits };
-      stateMachine.apply(context, decodeCommand(reader.bytes, reader.start, reader.end));
+      const result = stateMachine.apply(context, decodeCommand(reader.bytes, reader.start, reader.end));
+      if (reader.limits !== undefined || this.#options.config.limitsAreKnown) continue;
+      if (meetsStrictestLimit(result) && dependsOnLimits(reader.command())) throw unknownLimitsError(index);
     }
   }
 
@@ -213,4 +234,17 @@ export class OfflineStore {
       timer?.cancel();
     }
   }
+}
+
+function meetsStrictestLimit(result: CommandResult): boolean {
+  if (result.type === 'lease') return result.ttlMs === STRICTEST_LIMITS.minLeaseTtlMs;
+  return result.type === 'failed' && LIMIT_CODES.includes(result.code);
+}
+
+function unknownLimitsError(index: number): KvError {
+  return new KvError(
+    'CONFIG_INVALID',
+    `log entry ${index} was written by release 0.1.0, and its outcome depends on the limits of its node, which the log does not record. ` +
+      "Repeat the command with that node's settings: --config FILE, or its KVORUM_LIMITS_* variables. If it had the default limits, set KVORUM_LIMITS_MAX_DELETE_RANGE_KEYS=100000",
+  );
 }

@@ -4,6 +4,7 @@
  *
  *     tree.recovered/  log.recovered/   the new tree and log while they are being built
  *     recovery/node.json                the new identity; marks both complete, so a rerun only swaps
+ *     loss.before-recovery-N            what damage to the log has cost, if anything; `kvorum check` shows it
  *     NAME.before-recovery-N            the previous contents; unused and safe to remove
  *
  * Recovery keeps every log entry, even those that the node did not know to be committed: they may have
@@ -15,23 +16,24 @@
  *   directory (node_storage.ts).
  * - The cluster gets a new id, so the lost nodes cannot rejoin it.
  */
-import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
+import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { linkTree } from '../../storage/tables/linked_tree.ts';
+import { writeChecksummedJson } from '../directory/checksummed_json.ts';
 import { recoveredIdentity } from '../directory/founding.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
 import { beginLineage, LINEAGE_FILE, parentAt, readLineageFile } from '../directory/lineage_record.ts';
 import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';
 import { createLogAt } from './begin_log.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
-import { OfflineStore } from './offline_store.ts';
+import { type OfflineConfig, OfflineStore } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
-import { inspectSurvivor, type Survivor } from './survivor.ts';
+import { inspectSurvivor, LOSS_FILE, readLoss, type Survivor } from './survivor.ts';
 
 const BACKUP_SUFFIX_PATTERN = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
 /** Placeholders for a node whose addresses are unknown. The node records its real addresses at startup. */
@@ -42,7 +44,7 @@ export interface RecoverOptions {
   /** The data directory. */
   readonly path: string;
   readonly ports: Ports;
-  readonly config: Config;
+  readonly config: OfflineConfig;
   readonly bumpRevision: number;
   /** Asks for confirmation before anything is written. Not called when an interrupted recovery resumes. */
   readonly confirm: (survivor: Survivor) => Promise<boolean>;
@@ -55,6 +57,8 @@ export interface RecoverResult {
   readonly nodeId: number;
   /** The suffix appended to the names of the old files. */
   readonly setAside: string;
+  /** Describes the entries that were lost to damage. */
+  readonly loss?: string;
 }
 
 /**
@@ -64,10 +68,10 @@ export interface RecoverResult {
  */
 export async function recoverDirectory(options: RecoverOptions): Promise<RecoverResult | undefined> {
   const { disk, path, confirm } = options;
-  const isBuilt = (): Promise<boolean> => disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
-  if (!(await disk.exists(`${path}/node.json`)) && !(await isBuilt())) throw nodeNotFoundError(path);
+  if (!(await disk.exists(`${path}/node.json`)) && !(await isRecoveryBuilt(disk, path)))
+    throw nodeNotFoundError(path);
   return withLockedDirectory(disk, path, async () => {
-    if (!(await isBuilt())) {
+    if (!(await isRecoveryBuilt(disk, path))) {
       const survivor = await inspectSurvivor(disk, path);
       refuseSingleNode(survivor);
       if (!(await confirm(survivor))) return undefined;
@@ -77,6 +81,10 @@ export async function recoverDirectory(options: RecoverOptions): Promise<Recover
   });
 }
 
+/** Whether an interrupted recovery only has to swap its files in. */
+export const isRecoveryBuilt = (disk: Disk, path: string): Promise<boolean> =>
+  disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
+
 function refuseSingleNode({ path, identity, configuration }: Survivor): void {
   if (configuration.members.some(({ id }) => id !== identity.nodeId)) return;
   throw new KvError(
@@ -85,7 +93,11 @@ function refuseSingleNode({ path, identity, configuration }: Survivor): void {
   );
 }
 
-async function buildRecoveredFiles(options: RecoverOptions, survivor: Survivor): Promise<void> {
+/** REQUIRES: the directory is locked. */
+export async function buildRecoveredFiles(
+  options: Omit<RecoverOptions, 'confirm'>,
+  survivor: Survivor,
+): Promise<void> {
   const { disk, path, ports, config, bumpRevision, onProgress } = options;
   const { identity, configuration, lastIndex, term } = survivor;
   const [tree, log] = [`${path}/tree.recovered`, `${path}/log.recovered`];
@@ -96,10 +108,11 @@ async function buildRecoveredFiles(options: RecoverOptions, survivor: Survivor):
   const store = await OfflineStore.open({ disk, path: tree, ports, config, configuration });
   try {
     const first = store.index;
-    await salvageEntries(disk, `${path}/log`, first, async (entries) => {
+    const apply = async (entries: readonly Entry[]): Promise<void> => {
       for (const entry of entries) await store.apply(entry);
       onProgress?.(store.index - first, lastIndex - first);
-    });
+    };
+    await salvageEntries(disk, `${path}/log`, first, apply, { term: store.term });
     const member = configuration.members.find(({ id }) => id === identity.nodeId);
     const self = member ?? { id: identity.nodeId, ...PLACEHOLDER_ADDRESSES };
     const lastId = Math.max(configuration.lastId, self.id);
@@ -116,6 +129,8 @@ async function buildRecoveredFiles(options: RecoverOptions, survivor: Survivor):
     await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
     await disk.syncDirectory(path);
     await beginLineage(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity.clusterId, parent);
+    if (survivor.loss !== undefined)
+      await writeChecksummedJson(disk, `${path}/${RECOVERY_DIRECTORY}`, LOSS_FILE, survivor.loss);
     await writeIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity);
   } finally {
     await store.close();
@@ -123,7 +138,7 @@ async function buildRecoveredFiles(options: RecoverOptions, survivor: Survivor):
 }
 
 /** Moves the old files aside and the recovered files into place. Each step is synced before the next. */
-async function swapInRecoveredFiles(disk: Disk, path: string): Promise<RecoverResult> {
+export async function swapInRecoveredFiles(disk: Disk, path: string): Promise<RecoverResult> {
   const recovered = await readIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`);
   if (recovered === undefined) throw new KvError('INTERNAL', 'the recovered node has no identity');
   const move = async (from: string, to: string): Promise<void> => {
@@ -150,11 +165,18 @@ async function swapInRecoveredFiles(disk: Disk, path: string): Promise<RecoverRe
       await move(LINEAGE_FILE, `${LINEAGE_FILE}.${suffix}`);
       await move(`${RECOVERY_DIRECTORY}/${LINEAGE_FILE}`, LINEAGE_FILE);
     }
+    await move(`${RECOVERY_DIRECTORY}/${LOSS_FILE}`, `${LOSS_FILE}.${suffix}`);
     await writeIdentity(disk, path, recovered);
   }
   await disk.removeTree(`${path}/${RECOVERY_DIRECTORY}`);
   await disk.syncDirectory(path);
-  return { clusterId: recovered.clusterId, nodeId: recovered.nodeId, setAside: `.${suffix}` };
+  const loss = await readLoss(disk, `${path}/${LOSS_FILE}.${suffix}`);
+  return {
+    clusterId: recovered.clusterId,
+    nodeId: recovered.nodeId,
+    setAside: `.${suffix}`,
+    ...(loss && { loss }),
+  };
 }
 
 async function removeFile(disk: Disk, path: string): Promise<void> {

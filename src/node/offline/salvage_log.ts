@@ -1,6 +1,5 @@
 /**
- * Recovers a single-node store whose log is damaged or partly lost. Keeps the tree and the subsequent log
- * entries that are still readable.
+ * Replaces a damaged log with a sound one that holds the entries after the tree's.
  *
  *     log.salvaging/  the new log while it is being written
  *     log.salvaged/   the complete new log, which replaces `log/`
@@ -13,13 +12,11 @@ import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { verifyLog } from '../../storage/log/recovery/verify.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import { DAMAGED_LOG_PATTERN } from '../directory/damaged_log.ts';
-import { detectMissingLog } from '../directory/node_storage.ts';
 
 export interface SalvageLogOptions {
   readonly disk: Disk;
@@ -30,33 +27,28 @@ export interface SalvageLogOptions {
 }
 
 export interface SalvagedLog {
-  /** The index of the last log entry after the salvage. */
+  /** The index of the last entry that was kept. */
   readonly lastIndex: number;
   /** The path that the damaged log was moved to. */
   readonly setAside: string;
+  /** Describes the entries that were lost, if any. */
+  readonly loss?: string | undefined;
 }
 
-/**
- * Returns undefined if the log is sound.
- * REQUIRES: the directory is locked, and is that of a single node with tables.
- */
-export async function salvageLog(options: SalvageLogOptions): Promise<SalvagedLog | undefined> {
+/** Whether an interrupted salvage only has to swap its log in. A start in between leaves an empty `log/`. */
+export async function isSalvagedLogBuilt(disk: Disk, path: string): Promise<boolean> {
+  return (await disk.exists(`${path}/log.salvaged`)) && (await disk.list(`${path}/log`)).length === 0;
+}
+
+/** REQUIRES: the directory is locked, is that of a single node with tables, and has `log/`. */
+export async function salvageLog(options: SalvageLogOptions): Promise<SalvagedLog> {
   const { disk, path } = options;
-  const isBuilt = !(await disk.exists(`${path}/log`)) && (await disk.exists(`${path}/log.salvaged`));
-  if (!isBuilt) {
+  if (await isSalvagedLogBuilt(disk, path)) await disk.removeTree(`${path}/log`);
+  else {
     await disk.removeTree(`${path}/log.salvaged`);
-    // Treat a missing log directory as an empty log.
-    if (!(await disk.exists(`${path}/log`))) await disk.makeDirectory(`${path}/log`);
-    if (await isSound(disk, path)) return undefined;
     await buildSalvagedLog(options);
   }
   return { setAside: await swapInSalvagedLog(disk, path), lastIndex: await lastIndexOf(options) };
-}
-
-async function isSound(disk: Disk, path: string): Promise<boolean> {
-  const findings = await verifyLog(disk, `${path}/log`);
-  if (findings.some(({ severity }) => severity === 'damage')) return false;
-  return (await detectMissingLog(disk, path)) === undefined;
 }
 
 function openLog({ disk, ports, config }: SalvageLogOptions, path: string): Promise<SegmentedLog> {
@@ -84,9 +76,11 @@ async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
   const log = await openLog(options, tempPath);
   try {
     if (index > 0) await log.reset(index, term);
-    const state = await salvageEntries(disk, `${path}/log`, index, (entries) => append(log, entries));
+    const state = await salvageEntries(disk, `${path}/log`, index, (entries) => append(log, entries), {
+      term,
+    });
     const lastTerm = log.term(log.lastIndex()) ?? term;
-    const newest = { term: Math.max(lastTerm, state?.term ?? 0), vote: 0, commit: index };
+    const newest = { term: Math.max(lastTerm, state.term), vote: 0, commit: index };
     await log.append(newest, [], true);
   } finally {
     await log.close();
@@ -132,7 +126,7 @@ async function removeMark(disk: Disk, logPath: string): Promise<void> {
   await disk.syncDirectory(logPath.slice(0, logPath.lastIndexOf('/')));
 }
 
-async function lastIndexOf(options: SalvageLogOptions): Promise<number> {
+export async function lastIndexOf(options: SalvageLogOptions): Promise<number> {
   const log = await openLog(options, `${options.path}/log`);
   try {
     return log.lastIndex();

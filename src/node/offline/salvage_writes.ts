@@ -24,7 +24,7 @@ import { decodeEntry } from '../../wire/commands/entry_codec.ts';
 import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 
 /**
- * REQUIRES: the directory is locked, and its log is sound.
+ * REQUIRES: the directory is locked.
  * @throws KvError CORRUPT if the tree does not open or a command other than such a put needs damaged data
  */
 export async function salvageWrites(

@@ -6,18 +6,14 @@
  */
 import { KvError } from '../../errors.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
-import {
-  type Configuration,
-  ENTRY_COMMAND,
-  ENTRY_CONFIGURATION,
-  type Entry,
-  type HardState,
-} from '../../raft/types.ts';
+import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { verifyLog } from '../../storage/log/recovery/verify.ts';
-import { salvageEntries } from '../../storage/log/salvage.ts';
+import { type SalvagedEntries, salvageEntries } from '../../storage/log/salvage.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
-import { EntryReader } from '../../wire/commands/entry_codec.ts';
+import { verifyTree } from '../../storage/tables/verify_tree.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
+import { decodeEntry, EntryReader } from '../../wire/commands/entry_codec.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
@@ -27,7 +23,7 @@ export interface Survivor {
   /** The data directory. */
   readonly path: string;
   readonly identity: Identity;
-  /** The members as of the last entry. */
+  /** The members as of the last readable entry. */
   readonly configuration: Configuration;
   /**
    * The term of the last readable entry. The most up-to-date directory has the highest term; ties go to the
@@ -41,8 +37,31 @@ export interface Survivor {
   readonly term: number;
   /** The timestamp of the newest entry, by the store clock, or 0 if there is no entry. */
   readonly timeMs: number;
-  /** Descriptions of the missing or damaged parts of the log. Empty if the log is intact. */
+  /** Descriptions of the missing or damaged parts of the log and the tables. */
   readonly damages: readonly string[];
+  /** What the damage to the log costs. Undefined if every entry is still in the tree or the log. */
+  readonly loss: Loss | undefined;
+}
+
+export interface Loss {
+  /** Entries that the log had after `lastIndex`. */
+  readonly entries: number;
+  /** Those of them that are readable, and the writes in them. */
+  readonly readableEntries: number;
+  readonly readableWrites: number;
+  /** Whether the end of the log is unreadable or gone, so that more may be lost. */
+  readonly isEndLost: boolean;
+  readonly message: string;
+}
+
+/** A recovery keeps its `Loss` as JSON in a file of this name, with the suffix of the old files. */
+export const LOSS_FILE = 'loss';
+
+/** Returns the message in a loss file, or undefined if there is no such file. */
+export async function readLoss(disk: Disk, file: string): Promise<string | undefined> {
+  if (!(await disk.exists(file))) return undefined;
+  const text = new TextDecoder().decode(await disk.readFile(file));
+  return /"message": "(.*)"/.exec(text)?.[1] ?? 'writes were lost';
 }
 
 /**
@@ -72,23 +91,37 @@ export async function inspectSurvivor(disk: Disk, path: string): Promise<Survivo
   const applied = (await readManifest(disk, `${path}/tree`))?.applied;
   const flushedState = applied === undefined ? undefined : decodeNodeState(applied.state);
   const flushed = applied ?? { index: 0, term: 0 };
-  const damages = await findLogDamage(disk, path, flushed.index);
+  const logDamages = await findLogDamage(disk, path);
   const end = new LogEnd(flushed.index, flushed.term, flushedState?.configuration ?? identity.configuration);
-  const hardState = await salvageEntries(disk, `${path}/log`, flushed.index, async (entries) => {
-    for (const entry of entries) end.add(entry);
+  const keep = async (entries: readonly Entry[]): Promise<void> => end.add(entries);
+  const log = await salvageEntries(disk, `${path}/log`, flushed.index, keep, {
+    term: flushed.term,
+    onLost: async (entries) => end.addLost(entries),
   });
-  if (end.index === 0)
-    throw new KvError('CORRUPT', `${path} holds no data: ${damages[0] ?? 'nothing was ever written'}`);
+  if (log.startIndex > flushed.index) {
+    throw new KvError(
+      'CORRUPT',
+      `${path}/tree holds entries up to ${flushed.index} only, and the log begins after entry ${log.startIndex}: the tree is lost, or this node was waiting for it from another one. Take another survivor, or restore a backup`,
+    );
+  }
+  // Without damage, what follows a gap is a torn tail, which was never acknowledged.
+  const loss = logDamages.length === 0 ? undefined : lossOf(log, end);
+  if (end.index === 0) {
+    const why = loss === undefined ? 'nothing was ever written' : `${logDamages[0]}; ${loss.message}`;
+    throw new KvError('CORRUPT', `${path} holds no data: ${why}`);
+  }
+  const treeDamages = (await verifyTree(disk, `${path}/tree`)).damages;
   return {
     path,
     identity,
     configuration: end.configuration,
     lastTerm: end.term,
     lastIndex: end.index,
-    committedIndex: Math.min(end.index, Math.max(flushed.index, hardState?.commit ?? 0)),
-    term: termOf(hardState, end),
+    committedIndex: Math.min(end.index, Math.max(flushed.index, log.commit)),
+    term: Math.max(end.term, log.term),
     timeMs: Math.max(flushedState?.kv.timeMs ?? 0, end.timeMs),
-    damages,
+    damages: [...logDamages, ...treeDamages.map(({ file, problem }) => `${file}: ${problem}`)],
+    loss,
   };
 }
 
@@ -102,6 +135,8 @@ class LogEnd {
   term: number;
   configuration: Configuration;
   timeMs = 0;
+  lostReadableEntries = 0;
+  lostReadableWrites = 0;
 
   constructor(index: number, term: number, configuration: Configuration) {
     this.index = index;
@@ -109,31 +144,43 @@ class LogEnd {
     this.configuration = configuration;
   }
 
-  add({ index, term, kind, data }: Entry): void {
-    this.index = index;
-    this.term = term;
-    if (kind === ENTRY_CONFIGURATION) this.configuration = decodeConfiguration(data);
-    if (kind === ENTRY_COMMAND) this.timeMs = Math.max(this.timeMs, new EntryReader(data).timeMs);
+  add(entries: readonly Entry[]): void {
+    for (const { index, term, kind, data } of entries) {
+      this.index = index;
+      this.term = term;
+      if (kind === ENTRY_CONFIGURATION) this.configuration = decodeConfiguration(data);
+      if (kind === ENTRY_COMMAND) this.timeMs = Math.max(this.timeMs, new EntryReader(data).timeMs);
+    }
+  }
+
+  addLost(entries: readonly Entry[]): void {
+    this.lostReadableEntries += entries.length;
+    for (const { kind, data } of entries) {
+      if (kind === ENTRY_CONFIGURATION) this.configuration = decodeConfiguration(data);
+      if (kind !== ENTRY_COMMAND) continue;
+      decodeEntry(data, (bytes) => {
+        const command = decodeCommand(bytes);
+        const { type } = command.type === 'asUser' ? command.command : command;
+        if (type === 'write' || type === 'txn') this.lostReadableWrites++;
+      });
+    }
   }
 }
 
-const termOf = (hardState: HardState | undefined, { term }: LogEnd): number =>
-  Math.max(term, hardState?.term ?? 0);
+function lossOf({ lostEntries: entries, isEndLost }: SalvagedEntries, end: LogEnd): Loss | undefined {
+  if (entries === 0 && !isEndLost) return undefined;
+  const { index, lostReadableEntries: readableEntries, lostReadableWrites: readableWrites } = end;
+  const counted = `${entries} entries of the log are lost (${index + 1} to ${index + entries}): ${entries - readableEntries} unreadable, and ${readableEntries} readable with ${readableWrites} writes`;
+  const uncounted = `an unknown number of writes after entry ${index + entries} is lost: the end of the log is unreadable or gone`;
+  const message = [...(entries > 0 ? [counted] : []), ...(isEndLost ? [uncounted] : [])].join('; ');
+  return { entries, readableEntries, readableWrites, isEndLost, message };
+}
 
-/** @throws KvError CORRUPT if there is a gap between the tree's applied index and the start of the log */
-async function findLogDamage(disk: Disk, path: string, treeIndex: number): Promise<string[]> {
+/** REQUIRES: the log's directory exists. */
+export async function findLogDamage(disk: Disk, path: string): Promise<string[]> {
   const lost = await detectMissingLog(disk, path);
   if (lost !== undefined) return [lost];
-  let start = 0;
-  const findings = await verifyLog(disk, `${path}/log`, (startIndex) => {
-    start = startIndex;
-  });
-  if (start > treeIndex) {
-    throw new KvError(
-      'CORRUPT',
-      `${path}/tree holds entries up to ${treeIndex} only, and the log begins after entry ${start}: this node was waiting for its data from another one. Take another survivor`,
-    );
-  }
+  const findings = await verifyLog(disk, `${path}/log`);
   // Ignore a torn tail: that write was never acknowledged.
   return findings
     .filter(({ severity }) => severity === 'damage')

@@ -29,7 +29,8 @@ export type ReadResult =
     }
   /** Zeros where a record's header would be, or the end of the file. */
   | { readonly type: 'blank' }
-  | { readonly type: 'bad'; readonly problem: string };
+  /** `unverified` is the header of a record whose checksum is wrong. */
+  | { readonly type: 'bad'; readonly problem: string; readonly unverified?: RecordHeader };
 
 const BLANK: ReadResult = { type: 'blank' };
 
@@ -100,7 +101,8 @@ export class RecordReader {
     if (sizeBytes > left) return invalidRecord('the file ends within a record');
     if (!this.#covers(offset, sizeBytes)) return sizeBytes;
     const bytes = this.#window.subarray(at, at + sizeBytes);
-    if (!recordIsValid(bytes, this.#seed)) return invalidRecord('checksum mismatch');
+    if (!recordIsValid(bytes, this.#seed))
+      return { type: 'bad', problem: 'checksum mismatch', unverified: header };
     const data = bytes.subarray(RECORD_HEADER_BYTES, RECORD_HEADER_BYTES + header.length);
     return { type: 'record', header, data, sizeBytes };
   }
