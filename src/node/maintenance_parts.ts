@@ -3,6 +3,7 @@
  * (leader_duties.ts, maintenance_duties.ts), housekeeping and the disk reserve (disk_reserve.ts).
  */
 
+import { DirectoryLostError } from '../storage/disk/disk.ts';
 import { asCluster } from '../wire/commands/as_user.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
 import { ArchiveHold } from './background/archive_hold.ts';
@@ -144,7 +145,7 @@ export function makeHousekeeping(
 export function makeDiskReserve(
   { disk, path, config, logger }: NodeOptions,
   { engine, log }: NodeStorage,
-  { health, applier }: ReplicationParts,
+  { health, applier, readyLoop }: ReplicationParts,
 ): DiskReserve {
   const { storage } = config;
   return new DiskReserve({
@@ -165,7 +166,8 @@ export function makeDiskReserve(
     gate: engine.spaceGate,
     isFull: () => engine.noSpace || log.diskFull,
     onReleased: (released) => health.reserveReleased(released),
-    warn: (message, error) => logger.warn(message, { error }),
+    warn: (message, error) =>
+      error instanceof DirectoryLostError ? readyLoop.fail(error) : logger.warn(message, { error }),
   });
 }
 

@@ -36,6 +36,7 @@ const REAL_PORTS = new Set([
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/directory_lock.ts',
   'src/storage/disk/lock_socket.ts',
+  'src/storage/disk/write_guard.ts',
 ]);
 
 /** Product code must get time and randomness through ports, so that the simulator can run it unchanged. */
@@ -78,6 +79,7 @@ const NOT_SIMULATED = [
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
   'src/storage/disk/file_lock.ts',
+  'src/storage/disk/write_guard.ts',
   'src/storage/disk/lock_holder.ts',
   'src/storage/disk/lock_socket.ts',
   'src/storage/disk/node_disk.ts',

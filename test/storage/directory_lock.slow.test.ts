@@ -142,6 +142,16 @@ for (const { way, flock } of LOCK_MECHANISMS) {
   });
 }
 
+test('refuses a second container when LOCK was removed', async () => {
+  if (!canUnshare || !hasFlock) return console.log('skipped: needs namespaces (root) and the command flock');
+  const root = newRoot();
+  const [one, other] = await Promise.all([1, 2].map(() => LockProcess.start(root, { container: true })));
+  assert.is(await one!.send('lock'), 'locked');
+  fs.rmSync(`${root}/LOCK`);
+  assert.match(await other!.send('lock'), /^LOCKED/);
+  assert.equal(fs.readdirSync(root), []);
+});
+
 test('whoever can lock files sees the socket of a holder that cannot, and the reverse', async () => {
   if (!canUnshare || !hasFlock) return console.log('skipped: needs namespaces (root) and the command flock');
   const root = newRoot();

@@ -105,7 +105,7 @@ async function open(options: OpenStorageOptions): Promise<NodeStorage> {
   try {
     await refuseForeignDirectory(disk, path);
     await makeDurableDirectory(disk, path);
-    const lock = await disk.lock(path);
+    const lock = await disk.lock(path, true);
     const opened: { close(): Promise<void> }[] = [{ close: () => lock.release() }];
     try {
       return await openLocked(options, opened);
@@ -186,7 +186,11 @@ async function openLocked(
     appliedTerm: known.term,
     appliedConfiguration: known.state?.configuration ?? identity.configuration,
     lost,
-    close: () => closeAll(opened),
+    close: () =>
+      closeAll(opened).catch(async (error: unknown) => {
+        // A program that has removed its store has nothing left to save.
+        if (await disk.exists(path)) throw error;
+      }),
   };
 }
 

@@ -29,7 +29,7 @@ export async function withLockedDirectory<T>(disk: Disk, path: string, use: () =
 /** @throws KvError LOCKED, STORAGE_FAILED */
 export async function lockDirectory(disk: Disk, path: string): Promise<{ release(): Promise<void> }> {
   try {
-    return await disk.lock(path);
+    return await disk.lock(path, true);
   } catch (error) {
     if (error instanceof DiskError && error.code === 'LOCKED') {
       throw new KvError('LOCKED', `${error.message}: stop it first`, {

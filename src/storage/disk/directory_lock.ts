@@ -3,8 +3,9 @@
  * over NFS.
  *
  * The LOCK file (docs/formats/lock.md) carries a kernel file lock (file_lock.ts) and identifies the holder.
+ * The directory itself carries one too, which removing LOCK does not lift.
  * If file locks are unavailable, a socket in the directory is used instead (lock_socket.ts). The kernel
- * releases both when the holder dies, so leftover files never block a store.
+ * releases all when the holder dies, so leftover files never block a store.
  *
  * Earlier releases use neither, so this module also honors their two mechanisms:
  * - An abstract Unix socket named after the directory's device and inode, visible within one Linux network
@@ -18,7 +19,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../../errors.ts';
 import { DiskError } from './disk.ts';
-import { type FileLock, isSameFile, openLocked } from './file_lock.ts';
+import { createLockedSync, type FileLock, isSameFile, openLocked } from './file_lock.ts';
 import {
   errnoOf,
   type Holder,
@@ -28,6 +29,7 @@ import {
   thisProcess,
 } from './lock_holder.ts';
 import { claimSocket, hasLiveSocket, listen, type Release, stopListening } from './lock_socket.ts';
+import type { HeldLock } from './write_guard.ts';
 
 /**
  * A killed process looks dead before its last thread exits and releases its files. An immediate restart
@@ -52,7 +54,7 @@ export async function lockDirectory(
   path: string,
   lockFile: string,
   options: LockOptions = {},
-): Promise<{ release(): Promise<void> }> {
+): Promise<HeldLock & { release(): Promise<void> }> {
   const socketName = options.sockets === false ? undefined : abstractSocketName(path);
   const initialHolder = readHolder(lockFile);
   for (let waitMs = FIRST_WAIT_MS; ; waitMs *= 2) {
@@ -75,7 +77,9 @@ export async function lockDirectory(
 }
 
 /** The resources acquired so far. They are released in reverse order. */
-class AcquiredLocks {
+class AcquiredLocks implements HeldLock {
+  state: HeldLock['state'] = () => 'held';
+  renew = (): boolean => false;
   readonly #releases: (() => void | Promise<void>)[] = [];
 
   add(release: () => void | Promise<void>): void {
@@ -108,9 +112,13 @@ async function acquireAll(
     if (server === undefined) return false;
     acquired.add(() => stopListening(server));
   }
+  // Windows cannot open a directory, but it does not let anybody remove LOCK either.
+  const directory = process.platform === 'win32' ? undefined : await openLocked(path, fs.constants.O_RDONLY);
+  if (directory?.state === 'held') return false;
+  if (directory !== undefined) acquired.add(() => fs.closeSync(directory.fd));
   const file = await openLockFile(lockFile);
   if (file.state === 'held') return false;
-  const { fd } = file;
+  let { fd } = file;
   const close = once(() => fd !== undefined && fs.closeSync(fd));
   acquired.add(close);
   let lock: LockKind = 'file';
@@ -130,7 +138,7 @@ async function acquireAll(
   if (fd !== undefined) {
     acquired.add(() => {
       // The path may refer to a different directory by now.
-      if (!isSameFile(lockFile, fd)) return;
+      if (fd === undefined || !isSameFile(lockFile, fd)) return;
       // Windows cannot remove an open file.
       if (process.platform === 'win32') close();
       fs.rmSync(lockFile, { force: true });
@@ -138,6 +146,28 @@ async function acquireAll(
     writeHolder(fd, { ...thisProcess(), lock });
   }
   removeLeftovers(path);
+  if (directory === undefined) return true;
+  let written = fd === undefined ? undefined : fs.fstatSync(fd);
+  acquired.state = () => {
+    const found = fs.statSync(lockFile, { throwIfNoEntry: false });
+    if (found !== undefined && written !== undefined) {
+      // Without a file lock, the next holder overwrites LOCK in place.
+      const isUnchanged = lock === 'file' || found.mtimeMs === written.mtimeMs;
+      return found.ino === written.ino && found.dev === written.dev && isUnchanged ? 'held' : 'lost';
+    }
+    if (!isSameFile(path, directory.fd)) return 'lost';
+    if (written === undefined) return 'held';
+    return directory.state === 'locked' && lock === 'file' ? 'removed' : 'lost';
+  };
+  acquired.renew = () => {
+    const renewed = createLockedSync(lockFile);
+    if (renewed === undefined) return false;
+    if (fd !== undefined) fs.closeSync(fd);
+    fd = renewed;
+    writeHolder(fd, { ...thisProcess(), lock });
+    written = fs.fstatSync(fd);
+    return true;
+  };
   return true;
 }
 

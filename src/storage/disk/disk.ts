@@ -22,6 +22,9 @@ export class DiskError extends Error {
   }
 }
 
+/** The locked directory was removed, moved or taken by another process (write_guard.ts). */
+export class DirectoryLostError extends DiskError {}
+
 export interface DiskFile {
   readonly path: string;
   /**
@@ -69,9 +72,9 @@ export interface Disk {
   spaceLeftBytes(path: string): Promise<number>;
   /**
    * Locks a directory exclusively until release or process exit. Throws LOCKED, naming the holder, if it is
-   * in use.
+   * in use. With `guardsWrites`, changes in the directory fail with IO once it is no longer this holder's.
    */
-  lock(path: string): Promise<{ release(): Promise<void> }>;
+  lock(path: string, guardsWrites?: boolean): Promise<{ release(): Promise<void> }>;
 }
 
 export type { MaybePromise };

@@ -7,7 +7,7 @@
  * (util-linux, busybox) locks a descriptor that it inherits. The lock belongs to the open file description,
  * so it outlives the command. Node opens files with O_CLOEXEC, so no other child inherits it.
  */
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { errnoOf } from './lock_holder.ts';
 
@@ -37,9 +37,9 @@ export type FileLock =
 /**
  * Opens or creates the file and locks it without waiting. If the result is `held`, no descriptor stays open.
  */
-export async function openLocked(path: string): Promise<FileLock> {
+export async function openLocked(path: string, flags = OPEN_OR_CREATE): Promise<FileLock> {
   for (;;) {
-    const lock = lockAtOpen(path) ?? (await lockByCommand(path));
+    const lock = lockAtOpen(path, flags) ?? (await lockByCommand(path, flags));
     // A holder unlinks its file before unlocking it. A lock on an unlinked file excludes nobody, so retry.
     const isCurrent = lock.fd === undefined || isSameFile(path, lock.fd);
     if (lock.fd !== undefined && (lock.state === 'held' || !isCurrent)) fs.closeSync(lock.fd);
@@ -47,11 +47,27 @@ export async function openLocked(path: string): Promise<FileLock> {
   }
 }
 
+/** Creates the file and locks it, blocking the thread. Returns undefined if it exists or cannot be locked. */
+export function createLockedSync(path: string): number | undefined {
+  const lockFlag = LOCK_AT_OPEN[process.platform];
+  let fd: number;
+  try {
+    fd = fs.openSync(path, OPEN_OR_CREATE | fs.constants.O_EXCL | (lockFlag ?? 0), 0o600);
+  } catch {
+    // The caller gives the directory up, whatever the reason.
+    return undefined;
+  }
+  if (lockFlag !== undefined) return fd;
+  if (spawnSync('flock', ['-n', '3'], { stdio: ['ignore', 'ignore', 'ignore', fd] }).status === 0) return fd;
+  fs.closeSync(fd);
+  return undefined;
+}
+
 /** Locks through an open flag. Returns undefined if the platform or file system does not support that. */
-function lockAtOpen(path: string): FileLock | undefined {
+function lockAtOpen(path: string, openFlags: number): FileLock | undefined {
   const lockFlag = LOCK_AT_OPEN[process.platform];
   if (lockFlag === undefined) return undefined;
-  const flags = OPEN_OR_CREATE | lockFlag | (fs.constants.O_NONBLOCK ?? 0);
+  const flags = openFlags | lockFlag | (fs.constants.O_NONBLOCK ?? 0);
   const fd = openUnlessInUse(path, flags);
   if (fd === undefined) return { state: 'held', fd };
   // If a second open also succeeds, the file system ignores the flag.
@@ -62,8 +78,8 @@ function lockAtOpen(path: string): FileLock | undefined {
   return undefined;
 }
 
-async function lockByCommand(path: string): Promise<FileLock> {
-  const fd = fs.openSync(path, OPEN_OR_CREATE, 0o600);
+async function lockByCommand(path: string, flags: number): Promise<FileLock> {
+  const fd = fs.openSync(path, flags, 0o600);
   try {
     const { status, complaint } = await runFlock(fd);
     if (status === 0) return { state: 'locked', fd };

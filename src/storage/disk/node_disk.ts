@@ -17,6 +17,7 @@ import { type Disk, DiskError, type DiskErrorCode, type DiskFile } from './disk.
 import { freeBytes } from './free_space.ts';
 import { totalBytes, writeFully, writeFullySync } from './gathered_write.ts';
 import { retryOnShortage } from './shortage.ts';
+import { WriteGuard } from './write_guard.ts';
 
 const CODES: ReadonlyMap<string, DiskErrorCode> = new Map([
   ['ENOENT', 'NOT_FOUND'],
@@ -70,9 +71,11 @@ class NodeFile implements DiskFile {
   readonly #fd: number;
   #sizeBytes: number;
   #closed = false;
+  readonly #guard: WriteGuard | undefined;
   readonly #writevSync: (parts: readonly Uint8Array[], offset: number) => number;
 
-  constructor(path: string, fd: number, sizeBytes: number) {
+  constructor(path: string, fd: number, sizeBytes: number, guard: WriteGuard | undefined) {
+    this.#guard = guard;
     this.path = path;
     this.#fd = fd;
     this.#sizeBytes = sizeBytes;
@@ -111,6 +114,7 @@ class NodeFile implements DiskFile {
 
   writeSync(parts: readonly Uint8Array[], offset: number): void {
     try {
+      this.#guard?.checkSoon(this.#fd);
       writeFullySync(this.#writevSync, parts, offset);
     } catch (error) {
       throw toDiskError(error, this.path);
@@ -120,6 +124,7 @@ class NodeFile implements DiskFile {
 
   async write(parts: readonly Uint8Array[], offset: number): Promise<void> {
     try {
+      this.#guard?.checkSoon(this.#fd);
       await writeFully(
         (rest, at) => fromCallback<number>(this.path, (done) => fs.writev(this.#fd, rest, at, done)),
         parts,
@@ -136,11 +141,15 @@ class NodeFile implements DiskFile {
   }
 
   sync(): Promise<void> {
-    return fromCallback<void>(this.path, (done) => fs.fdatasync(this.#fd, (error) => done(error, undefined)));
+    return fromCallback<void>(this.path, (done) => {
+      this.#guard?.check(this.#fd);
+      fs.fdatasync(this.#fd, (error) => done(error, undefined));
+    });
   }
 
   syncSync(): void {
     try {
+      this.#guard?.check(this.#fd);
       fs.fdatasyncSync(this.#fd);
     } catch (error) {
       throw toDiskError(error, this.path);
@@ -148,6 +157,7 @@ class NodeFile implements DiskFile {
   }
 
   async truncate(sizeBytes: number): Promise<void> {
+    this.#guard?.check(this.#fd);
     await fromCallback<void>(this.path, (done) =>
       fs.ftruncate(this.#fd, sizeBytes, (e) => done(e, undefined)),
     );
@@ -162,6 +172,7 @@ class NodeFile implements DiskFile {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
+    this.#guard?.files.delete(this.#fd);
     await fromCallback<void>(this.path, (done) =>
       fs.close(this.#fd, (error) => done(error ?? null, undefined)),
     );
@@ -178,12 +189,29 @@ const FLAGS = {
 } as const;
 
 export class NodeDisk implements Disk {
+  readonly #guards = new Set<WriteGuard>();
+
+  /** Checks that this process may change `path`, and returns the guard of its directory, if any. */
+  #checkGuard(path: string): WriteGuard | undefined {
+    const guard = [...this.#guards].findLast((one) => `${path}/`.startsWith(`${one.path}/`));
+    guard?.check();
+    return guard;
+  }
+
+  async #unlink(paths: readonly string[], run: () => Promise<void>): Promise<void> {
+    for (const path of paths) this.#checkGuard(path)?.forget(path);
+    await runFsCall(paths[0]!, run);
+  }
+
   async open(path: string, mode: 'read' | 'create' | 'open'): Promise<DiskFile> {
+    const guard = mode === 'read' ? undefined : this.#checkGuard(path);
     const fd = await runFsCall(path, () => openFile(path, FLAGS[mode], 0o600));
     try {
       const stats = await fromCallback<fs.Stats>(path, (done) => fs.fstat(fd, done));
       if (stats.isDirectory()) throw new DiskError('IO', path, `${path}: is a directory`);
-      return new NodeFile(path, fd, stats.size);
+      // Some network file systems count no links.
+      if (stats.nlink > 0) guard?.files.set(fd, path);
+      return new NodeFile(path, fd, stats.size, guard);
     } catch (error) {
       fs.closeSync(fd);
       throw error;
@@ -211,11 +239,12 @@ export class NodeDisk implements Disk {
   }
 
   async makeDirectory(path: string): Promise<void> {
+    this.#checkGuard(path);
     await runFsCall(path, () => fs.promises.mkdir(path, { recursive: true, mode: 0o700 }));
   }
 
   rename(from: string, to: string): Promise<void> {
-    return runFsCall(from, () => fs.promises.rename(from, to));
+    return this.#unlink([from, to], () => fs.promises.rename(from, to));
   }
 
   async link(from: string, to: string): Promise<void> {
@@ -228,11 +257,11 @@ export class NodeDisk implements Disk {
   }
 
   remove(path: string): Promise<void> {
-    return runFsCall(path, () => fs.promises.unlink(path));
+    return this.#unlink([path], () => fs.promises.unlink(path));
   }
 
   removeTree(path: string): Promise<void> {
-    return runFsCall(path, () => fs.promises.rm(path, { recursive: true, force: true }));
+    return this.#unlink([path], () => fs.promises.rm(path, { recursive: true, force: true }));
   }
 
   async syncDirectory(path: string): Promise<void> {
@@ -264,11 +293,21 @@ export class NodeDisk implements Disk {
   }
 
   async spaceLeftBytes(path: string): Promise<number> {
+    // A node asks every second, so even an idle one notices the loss of its directory.
+    this.#checkGuard(path);
     const stats = await runFsCall(path, () => fs.promises.statfs(path));
     return freeBytes(stats, process.platform);
   }
 
-  lock(path: string): Promise<{ release(): Promise<void> }> {
-    return runFsCall(path, () => lockDirectory(path, join(path, 'LOCK')));
+  async lock(path: string, guardsWrites = false): Promise<{ release(): Promise<void> }> {
+    const lock = await runFsCall(path, () => lockDirectory(path, join(path, 'LOCK')));
+    const guard = new WriteGuard(path, lock);
+    if (guardsWrites) this.#guards.add(guard);
+    return {
+      release: () => {
+        this.#guards.delete(guard);
+        return lock.release();
+      },
+    };
   }
 }

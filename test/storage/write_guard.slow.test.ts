@@ -1,0 +1,111 @@
+/** Tests a store whose LOCK or directory is removed, moved or replaced while it runs, on real files. */
+import { spawnSync } from 'node:child_process';
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { type EmbeddedStore, open } from '../../src/embedded.ts';
+import { silentLogger } from '../../src/observability/logger.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { codeOf, failureOf, thrownBy } from '../outcomes.ts';
+import { unpackProgram } from '../releases/kept_program.ts';
+import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
+
+const CONTAINER = ['--net', '--pid', '--fork', '--mount-proc'];
+const hasFlock = spawnSync('flock', ['--version']).error === undefined;
+const canUnshare = spawnSync('unshare', [...CONTAINER, 'true']).status === 0;
+
+async function runningStore(durability: 'fsync' | 'os' = 'fsync'): Promise<[EmbeddedStore, string]> {
+  const path = join(temporaryDirectory(), 'data');
+  const store = await open({ path, logger: silentLogger, config: { storage: { durability } } });
+  await store.put('before', 'x');
+  return [store, path];
+}
+
+const MISHAPS: Record<string, (path: string) => void> = {
+  'the directory is removed': (path) => fs.rmSync(path, { recursive: true }),
+  'the directory is renamed': (path) => fs.renameSync(path, `${path}.old`),
+  'the directory is replaced by a copy': (path) => {
+    fs.renameSync(path, `${path}.old`);
+    fs.cpSync(`${path}.old`, path, { recursive: true });
+  },
+  'the log is removed': (path) => fs.rmSync(`${path}/log`, { recursive: true }),
+  'LOCK is replaced': (path) => {
+    fs.writeFileSync(`${path}/other`, '');
+    fs.renameSync(`${path}/other`, `${path}/LOCK`);
+  },
+};
+
+for (const [what, happen] of Object.entries(MISHAPS)) {
+  test(`acknowledges no write after ${what}`, async () => {
+    for (const durability of ['fsync', 'os'] as const) {
+      const [store, path] = await runningStore(durability);
+      const atMs = performance.now();
+      happen(path);
+      await until(() => performance.now() > atMs + 1, 'the last check to expire');
+      assert.match((await failureOf(store.put('after', 'x'))).message, 'while it was in use');
+      await store.close();
+    }
+  });
+}
+
+test('stops serving reads when the directory of an idle store is moved', async () => {
+  const [store, path] = await runningStore();
+  // Once the log has sealed its idle end, only the periodic check is left.
+  const sealed = fs.readFileSync(`${path}/log.durable`);
+  await until(() => !fs.readFileSync(`${path}/log.durable`).equals(sealed), 'the log to go idle');
+  fs.renameSync(path, `${path}.old`);
+  await until(async () => (await codeOf(store.get('before'))) !== 'fine', 'the store to stop');
+  await store.close();
+});
+
+test('lets the holder write to a file that it has removed itself', async () => {
+  const [disk, path] = [new NodeDisk(), temporaryDirectory()];
+  const lock = await disk.lock(path, true);
+  const file = await disk.open(`${path}/part`, 'create');
+  await disk.remove(`${path}/part`);
+  assert.is(await thrownBy(file.sync()), undefined);
+  await file.close();
+  await lock.release();
+});
+
+test('closes quietly when the program has removed the directory', async () => {
+  const [store, path] = await runningStore();
+  fs.rmSync(path, { recursive: true });
+  assert.is(await codeOf(store.close()), 'fine');
+  assert.not(fs.existsSync(path));
+});
+
+test('creates LOCK again and continues when only LOCK is removed', async () => {
+  if (!hasFlock) return console.log('skipped: there is no command flock');
+  const [store, path] = await runningStore();
+  fs.rmSync(`${path}/LOCK`);
+  await store.put('after', 'x');
+  assert.is(JSON.parse(fs.readFileSync(`${path}/LOCK`, 'utf8')).pid, process.pid);
+  assert.is(spawnSync('flock', ['-n', `${path}/LOCK`, 'true']).status, 1);
+  await store.close();
+  assert.not(fs.existsSync(`${path}/LOCK`));
+});
+
+test('excludes release 0.2.0 in another container, and stops when that got in without LOCK', async () => {
+  if (!canUnshare || !hasFlock) return console.log('skipped: needs namespaces (root) and the command flock');
+  const [store, path] = await runningStore();
+  const program = `const { open } = await import(process.argv[1]);
+    const store = await open({ path: process.argv[2] });
+    await store.put('second', 'x');
+    await store.close();`;
+  const words = [process.execPath, '--input-type=module', '-e', program, unpackProgram('0.2.0').index, path];
+  // Blocks this process, as if the first store were paused.
+  const runSecond = () => spawnSync('unshare', [...CONTAINER, ...words], { encoding: 'utf8' });
+  assert.match(runSecond().stderr, 'LOCKED');
+  await store.put('meanwhile', 'x');
+  fs.rmSync(`${path}/LOCK`);
+  assert.is(runSecond().status, 0);
+  assert.match((await failureOf(store.put('first', 'x'))).message, 'LOCK was removed');
+  await store.close();
+  await using again = await open({ path });
+  assert.is(await again.count(), 3);
+});
+
+test.run();
