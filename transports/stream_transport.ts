@@ -24,6 +24,7 @@ import {
   type Hello,
   KIND_REFUSAL,
 } from './peer_handshake.ts';
+import { FIRST_PROBE_ID } from './probe.ts';
 import { ConnectionRenewer } from './renewal.ts';
 import { resolveStreamOptions, type StreamSettings, type StreamTransportOptions } from './stream_options.ts';
 import type { PeerTrafficStats, Transport, TransportEvents, TransportStats } from './transport.ts';
@@ -267,7 +268,15 @@ export class StreamTransport implements Transport {
     }
     const places = this.#outgoing.get(hello.from)?.knownEndpoints ?? [];
     // Check the certificate first, so that an unauthenticated peer learns nothing about this node.
-    let rejection = identity?.verifyClaim?.({ id: hello.from, places }) ?? checkHello(hello, clusterId, id);
+    let rejection = identity?.verifyClaim?.({ id: hello.from, places });
+    if (rejection === undefined && hello.clusterId !== clusterId && hello.from < FIRST_PROBE_ID)
+      this.#events?.foreignDial?.({
+        clusterId: String(hello.clusterId),
+        from: hello.from,
+        to: hello.to,
+        remote,
+      });
+    rejection ??= checkHello(hello, clusterId, id);
     const address = identity?.address;
     const other = address === undefined ? undefined : this.#memberAt(address);
     if (other !== undefined && other !== hello.from)

@@ -25,6 +25,15 @@ export interface PeerRejection {
   readonly message: string;
 }
 
+/** A member of another cluster has dialed this node's address, expecting a member of its own. */
+export interface ForeignDial {
+  readonly clusterId: string;
+  readonly from: NodeId;
+  readonly to: NodeId;
+  /** The address that the dial came from. */
+  readonly remote: string;
+}
+
 export interface TransportEvents {
   /**
    * Called for each frame, in order per peer. It may throw only KvError, for an invalid payload, which may
@@ -50,6 +59,8 @@ export interface TransportEvents {
   verifyClaim?(peer: NodeId): PeerRejection | undefined;
   /** Called when a peer rejects this node as a removed member. */
   removed?(by: NodeId): void;
+  /** Called when a transport with a handshake rejects a member of another cluster. */
+  foreignDial?(dial: ForeignDial): void;
 }
 
 export interface TransportStats {

@@ -43,7 +43,7 @@ export interface ConnectOptions {
 }
 
 /**
- * Connects to a cluster. Resolves once any node completes the handshake.
+ * Connects to a cluster. Resolves once a majority of the endpoints that respond agrees on the cluster.
  * @throws KvError UNAVAILABLE (with each endpoint's reason), CLUSTER_MISMATCH, UNSUPPORTED_VERSION,
  * INVALID_ARGUMENT, AUTH_FAILED
  */

@@ -19,11 +19,11 @@ import { handOver } from './calls/hand_over.ts';
 import { KvService } from './calls/kv_service.ts';
 import { Membership } from './calls/membership.ts';
 import { Watches } from './calls/reads/watches.ts';
+import { MemberChecks } from './checks/member_checks.ts';
 import type { DiskReserve } from './directory/disk_reserve.ts';
 import { EpochRecord } from './directory/epoch_record.ts';
 import type { Identity } from './directory/identity.ts';
 import { type NodeStorage, openStorage } from './directory/node_storage.ts';
-import { StartCheck } from './directory/start_check.ts';
 import { asStorageError } from './directory/storage_error.ts';
 import {
   makeDiskReserve,
@@ -57,7 +57,7 @@ export class KvorumNode {
   readonly #storage: NodeStorage;
   readonly #replication: ReplicationParts;
   readonly #rpc: PeerRpc;
-  readonly #startCheck: StartCheck;
+  readonly #checks: MemberChecks;
   readonly #frames: PeerFrames;
   readonly #forwarding: Forwarding;
   readonly #membership: Membership;
@@ -90,7 +90,7 @@ export class KvorumNode {
       if (node !== undefined) {
         node.#closed = true;
         node.#failPendingCalls();
-        await Promise.all([node.#replication.transport.close(), node.#startCheck.close()]);
+        await Promise.all([node.#replication.transport.close(), node.#checks.start.close()]);
       }
       await storage.close();
       throw asStorageError(error);
@@ -118,22 +118,18 @@ export class KvorumNode {
     const pendingInstall = (): Promise<void> | undefined =>
       this.#repair.blocked ?? replication.snapshots.pendingInstall;
     const isSingleNode = (): boolean => hasNoPeers(raft.status().configuration, raft.id);
+    const upgrade = (question: Uint8Array): Promise<Uint8Array> => this.features.answer(question);
     this.#rpc = new PeerRpc(replication.transport, nowMs, ports.random, (operation, body, timeoutMs) =>
       operation === PEER_STATUS && body.length > 0
-        ? dispatchStatusQuery(body, {
-            epoch: (question) => this.#startCheck.answer(question),
-            upgrade: (question) => this.features.answer(question),
-          })
+        ? dispatchStatusQuery(body, { ...this.#checks.responders, upgrade })
         : answerPeer(this.service, () => raft.role === 'leader', operation, body, timeoutMs),
     );
-    this.#startCheck = new StartCheck({
-      ...{ record, raft, rpc: this.#rpc, logger, path: options.path },
-      ...{ timers: ports.timers, random: ports.random, onFailure: fail },
-      keepsAcknowledged: config.storage.durability === 'fsync',
-      onLogEnd: (id, lastIndex) => {
-        raft.followerLostEntries(id, lastIndex);
-        replication.readyLoop.scheduleIfNeeded();
-      },
+    this.#checks = new MemberChecks(options, storage, replication, {
+      record,
+      rpc: this.#rpc,
+      pendingInstall,
+      check: () => this.#checkOpen(),
+      raiseAlarm: (alarm) => maintenance.changeAlarmAsCluster('raise', alarm),
     });
     this.#membership = new Membership({
       raft,
@@ -210,6 +206,7 @@ export class KvorumNode {
       maintenance,
       stallCount: () => this.#stallCount,
       status: () => replication.health.status(),
+      lineage: storage.lineage,
       checkOpen: () => this.#checkOpen(),
       isDiskFull: () => this.#diskReserve.released || this.#maintenanceDuties.clusterIsFull,
       onRemoved: () => this.#removed(),
@@ -225,27 +222,29 @@ export class KvorumNode {
   get parts(): NodeParts {
     return {
       ...{ storage: this.#storage, replication: this.#replication, watches: this.#watches },
-      ...{ forwarding: this.#forwarding, diskReserve: this.#diskReserve },
+      ...{ forwarding: this.#forwarding, diskReserve: this.#diskReserve, checks: this.#checks },
     };
   }
 
   async #start(): Promise<void> {
     const { ports, config, logger } = this.#options;
-    await this.#startCheck.begin();
+    await this.#checks.start.begin();
     await this.#replication.transport.start({
       frame: ({ from, payload }) => {
-        if (!this.#closed && this.#startCheck.admits(from, payload)) this.#frames.onFrame(from, payload);
+        if (!this.#closed && this.#checks.admits(from, payload)) this.#frames.onFrame(from, payload);
       },
       wasRemoved: (peer) => this.#frames.wasRemoved(peer),
       removed: () => this.#removed(),
+      foreignDial: (dial) => this.#checks.forks.onForeignDial(dial),
       connected: (peer) => {
+        this.#checks.forks.onConnected(peer);
         this.#frames.introduce(peer);
-        this.#startCheck.announceEpoch(peer);
+        this.#checks.start.announceEpoch(peer);
         this.features.run();
       },
       disconnected: (peer, reason) => {
         logger.debug('lost the connection to a peer', { peer, reason });
-        this.#startCheck.observe();
+        this.#checks.start.observe();
         this.#rpc.onDisconnect(peer);
         this.features.onDisconnect(peer);
         this.#replication.raft.peerUnreachable(peer);
@@ -260,11 +259,11 @@ export class KvorumNode {
     if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
     const isSoleVoter = voters.length === 1 && voters[0] === this.identity.nodeId;
-    if (isSoleVoter && this.#startCheck.passed) this.#replication.raft.campaign();
+    if (isSoleVoter && this.#checks.start.passed) this.#replication.raft.campaign();
     const { timers } = ports;
     this.#timers.push(
       timers.every(config.raft.tickMs, () => {
-        if (!this.#startCheck.passed) return;
+        if (!this.#checks.start.passed) return;
         if (this.#replication.readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks)
           this.#stallCount++;
         this.#replication.readyLoop.tick();
@@ -281,6 +280,7 @@ export class KvorumNode {
         const { readyLoop, snapshots } = this.#replication;
         if (readyLoop.failed) return;
         this.#diskReserve.run();
+        this.#checks.run();
         this.features.run();
         // Poll for free space, so that NO_SPACE clears even without writes.
         if (this.#replication.health.state === 'NO_SPACE') this.#replication.health.hasSpace(0);
@@ -295,7 +295,7 @@ export class KvorumNode {
   whenLed(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
     const onTimeout = (): KvError => {
-      const { waitingFor } = this.#startCheck;
+      const { waitingFor } = this.#checks.start;
       return new KvError('NO_LEADER', `no leader after ${timeoutMs} ms${waitingFor && `: ${waitingFor}`}`);
     };
     return this.#replication.waiters.until(() => this.#replication.raft.leader !== 0, deadlineMs, onTimeout);
@@ -331,7 +331,7 @@ export class KvorumNode {
   #roleChanged(): void {
     const { role, leader, term } = this.#replication.raft;
     this.#options.logger.info('role', { role, leader, term });
-    this.#startCheck.observe();
+    this.#checks.start.observe();
     if (role === 'leader') {
       this.#repair.onBecameLeader();
       this.#time.broadcast();
@@ -411,7 +411,7 @@ export class KvorumNode {
     this.#repair.close();
     this.#replication.readyLoop.halt();
     this.#failPendingCalls();
-    void this.#startCheck.close();
+    void this.#checks.start.close();
     void this.#replication.transport.close();
   }
 
@@ -438,7 +438,7 @@ export class KvorumNode {
     this.#replication.snapshots.close();
     this.#repair.close();
     this.#failPendingCalls();
-    await Promise.all([this.#replication.transport.close(), this.#startCheck.close()]);
+    await Promise.all([this.#replication.transport.close(), this.#checks.start.close()]);
     await this.#diskReserve.idle();
     const ends = [readyLoop.stop(), applier.pause()];
     // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.

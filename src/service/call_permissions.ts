@@ -54,6 +54,7 @@ export const CALL_PERMISSIONS = {
   knownMembers: 'nothing',
   status: 'nothing',
   summary: 'nothing',
+  lineage: 'nothing',
   clusterStatus: 'nothing',
   memberAdd: 'members',
   memberPromote: 'members',

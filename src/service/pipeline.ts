@@ -65,7 +65,8 @@ const thirdArg = (_: unknown, __: unknown, options?: CallOptions): CallOptions |
 
 /**
  * Wraps each service method in the middleware, the first being outermost. Cheap lookups that doors make for
- * their own use bypass it: `knownMembers`, `summary`, `quotas.inForce` and `auth.identifyCertificate`.
+ * their own use bypass it: `knownMembers`, `summary`, `lineage`, `quotas.inForce` and
+ * `auth.identifyCertificate`.
  */
 export function withMiddleware(service: Service, clock: Clock, middleware: readonly Middleware[]): Service {
   if (middleware.length === 0) return service;
@@ -124,6 +125,7 @@ export function withMiddleware(service: Service, clock: Clock, middleware: reado
     status: intercepted('status', service.status.bind(service), noOptions),
     knownMembers: () => service.knownMembers(),
     summary: () => service.summary(),
+    lineage: () => service.lineage(),
     clusterStatus: intercepted('clusterStatus', service.clusterStatus.bind(service), firstArg),
     members: intercepted('members', service.members.bind(service), firstArg),
     memberAdd: intercepted('memberAdd', service.memberAdd.bind(service), secondArg),

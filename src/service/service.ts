@@ -18,6 +18,7 @@ import type {
   LeasesResponse,
   LeaseTimeToLiveResponse,
 } from '../wire/messages/lease_messages.ts';
+import type { Lineage } from '../wire/messages/lineage.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -294,6 +295,8 @@ export interface Service {
    */
   knownMembers(): readonly { readonly id: number; readonly clientAddress: string }[];
   summary(): NodeSummary;
+  /** Returns the identity of this node's history. */
+  lineage(): Lineage;
   /** Returns the status of every member that this node can reach. */
   clusterStatus(options?: CallOptions): Promise<NodeStatus[]>;
   members(options?: CallOptions): Promise<MembersResponse>;

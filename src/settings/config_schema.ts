@@ -335,6 +335,12 @@ const node = z.strictObject({
     0,
     'How often the leader compares what all nodes hold (it reads the whole store everywhere). 0: never by itself.',
   ),
+  rangeHashIntervalMs: number(
+    0,
+    DAY,
+    5_000,
+    'How often this node compares its next 2,000 keys with a peer. It stops if it differs from the majority. 0: never.',
+  ),
   maxRangeBytes: number(
     64 * KIB,
     GIB,

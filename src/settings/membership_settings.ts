@@ -1,6 +1,6 @@
 /**
- * Settings for automatic membership management: replacing dead members, and leader priority. The leader's
- * settings apply.
+ * Settings for membership: bootstrapping, replacing dead members, and leader priority. For a replacement,
+ * the leader's settings apply.
  */
 import * as z from 'zod';
 
@@ -10,6 +10,12 @@ const DAY = 24 * 60 * MINUTE;
 const MIN_REPLACE_AFTER_MS = 10_000;
 
 export const membership = z.strictObject({
+  bootstrapWithMajority: z
+    .boolean()
+    .default(false)
+    .describe(
+      'Bootstrap a new cluster with a majority of its founders, as 0.1.0 did. Unset it afterwards: founders that lost their disks would bootstrap again.',
+    ),
   replaceAfterMs: z
     .number()
     .int()

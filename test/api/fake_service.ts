@@ -20,6 +20,7 @@ import type {
   WatchSink,
 } from '../../src/service/service.ts';
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
+import type { Lineage } from '../../src/wire/messages/lineage.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -351,6 +352,10 @@ export class FakeService extends FakeMaintenance implements Service {
 
   knownMembers(): readonly MemberInfo[] {
     return this.store.members;
+  }
+
+  lineage(): Lineage {
+    return { terms: [{ term: 1, mark: '', first: 1, last: 1 }] };
   }
 
   summary(): NodeSummary {

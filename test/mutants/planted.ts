@@ -687,7 +687,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'founder-without-its-disk-votes',
     seed: 1,
     what: 'A founder takes part at once after its start, also with an empty directory: it votes again in a term in which it has voted, and for a leader that lacks what it had acknowledged.',
-    file: 'src/node/directory/start_check.js',
+    file: 'src/node/checks/start_check.js',
     by: ['vote', 'damage is not noticed'],
     settings: { kinds: ['emptyDisk', 'moveLeader'] },
     edits: [{ find: 'this.#passed = this.#othersNeeded() === 0;', replace: 'this.#passed = true;' }],

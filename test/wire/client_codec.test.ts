@@ -26,6 +26,7 @@ import {
   readScan,
   readWatch,
   readWelcome,
+  type Welcome,
   wireTimeoutMs,
   writeBatch,
   writeGet,
@@ -154,7 +155,7 @@ const cases = [
     write: writeHello,
     read: readHello,
   }),
-  define({
+  define<Welcome>({
     name: 'welcome',
     values: fc.record({
       ...{ version: fc.nat(255), nodeId: number, leader: number, clusterId, limits },

@@ -13,6 +13,7 @@ import {
   writeWelcome,
 } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
+import { termStarts } from '../../wire/messages/lineage.ts';
 
 const MIN_CLIENT_FRAME_BYTES = 1024;
 
@@ -46,6 +47,8 @@ function welcomeOf(node: {
     nodeId: status.id,
     leader: status.leader,
     clusterId: status.clusterId,
+    // The client has not authenticated yet, so it does not learn how far the log has come.
+    lineage: termStarts(service.lineage()),
     limits: {
       maxFrameBytes: config.maxFrameBytes,
       maxKeyBytes: limits.maxKeyBytes,

@@ -23,6 +23,7 @@ import {
 } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { writeUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
+import { writeLineage } from '../../wire/client/lineage_codec.ts';
 import { readLogPageRequest, writeLogPage } from '../../wire/client/log_page_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import type { GetResponse, NodeStatus } from '../../wire/messages/messages.ts';
@@ -177,7 +178,10 @@ export async function handleAdmin(
     }
     case OPCODE.MEMBERS: {
       const members = await service.members(memberCall(true));
-      return (out) => writeMembers(out, members);
+      return (out) => {
+        writeMembers(out, members);
+        writeLineage(out, service.lineage());
+      };
     }
     case OPCODE.MEMBER_ADD: {
       const options = memberCall(false);

@@ -97,8 +97,9 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     help: 'Try again in a while.',
   },
   CLUSTER_MISMATCH: {
-    means: 'A node belongs to another cluster.',
-    help: 'Check --endpoints, or the data directory.',
+    means:
+      'A node belongs to another cluster, or the cluster was restored, bootstrapped again or rolled back since the client connected.',
+    help: 'Check --endpoints and the data directories. After a restore, connect again.',
   },
   STORAGE_FAILED: {
     means: 'The disk refused what the node needs; the message names the file. The node has ended.',
@@ -182,7 +183,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   },
   MEMBER_STATE_LOST: {
     means:
-      'A data directory does not hold what this member has promised: it was emptied, or copied back from a backup.',
+      'A data directory does not hold what this member has promised: it was emptied or copied back from a backup, or it differs from the majority.',
     help: 'Remove the member (`kvorum member remove ID`), then let it join with an empty directory (`--join`).',
   },
 };

@@ -15,6 +15,7 @@ import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import { type Welcome, wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
+import { readLineage } from '../../wire/client/lineage_codec.ts';
 import { cancelled } from '../requests/deadline.ts';
 import { retryPauseMs } from '../retries/retry_pause.ts';
 import { isRetryableElsewhere, type RequestKind } from '../retries/retry_policy.ts';
@@ -333,9 +334,11 @@ export class ClusterClient implements CallOwner {
     this.waiting = [];
     this.waitingBytes = 0;
     let blocked = false;
+    const { isDifferentCluster } = this.endpoints;
     for (const call of waiting) {
       if (call.settled) continue;
-      if (nowMs >= call.deadlineMs) call.fail(this.deadlineError(call));
+      if (isDifferentCluster) call.fail(this.unreachableError());
+      else if (nowMs >= call.deadlineMs) call.fail(this.deadlineError(call));
       else if (blocked || mustWait(call, nowMs)) this.enqueue(call);
       else if (!this.trySend(call, nowMs)) {
         // Hold back later calls so that they do not overtake this one. The next response drains again.
@@ -361,7 +364,8 @@ export class ClusterClient implements CallOwner {
     // The nodes are reachable and all reject the client with the same code.
     if (code === 'AUTH_FAILED' || code === 'UNSUPPORTED')
       return new KvError(code, this.endpoints.reasonsOf(code));
-    return new KvError(code, `no node could be asked in time (${this.endpoints.explain()})`);
+    const problem = code === 'CLUSTER_MISMATCH' ? 'cluster mismatch' : 'no node could be asked in time';
+    return new KvError(code, `${problem} (${this.endpoints.explain()})`);
   }
 
   private sweep(): void {
@@ -401,7 +405,12 @@ export class ClusterClient implements CallOwner {
       write: (writer) => writer.varint(REFRESH_TIMEOUT_MS),
       answered: (reader) => {
         this.refreshing = false;
-        this.endpoints.updateMembers(readMembers(reader));
+        const members = readMembers(reader);
+        const lineage = reader.remaining > 0 ? readLineage(reader) : undefined;
+        // A cluster that has just been bootstrapped has no identity until its first entry is applied.
+        if (lineage?.terms.length === 0) this.refreshWanted = true;
+        if (lineage !== undefined && !this.endpoints.updateLineage(connection, lineage)) return;
+        this.endpoints.updateMembers(members);
         this.unansweredSinceMs = undefined;
       },
       failed: (error) => {

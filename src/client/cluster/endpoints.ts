@@ -8,6 +8,8 @@
  *   `MAX_PAUSE_MS`.
  * - Former members are disconnected. They are dialed only if no other node responds, because the membership
  *   may be stale.
+ * - No connection is used or authenticated until a majority of the configured endpoints agrees on the cluster
+ *   (known_cluster.ts). If too few respond in time, a majority of those that did decides.
  * - A connection whose node announced its shutdown is swept until its last call ends.
  */
 
@@ -15,8 +17,10 @@ import { type ErrorCode, KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { Dial } from '../../streams/byte_stream.ts';
 import { asKvError } from '../../wire/error_codec.ts';
+import type { Lineage } from '../../wire/messages/lineage.ts';
 import type { MemberInfo, MembersResponse } from '../../wire/messages/messages.ts';
 import type { ClientCredentials } from './credentials.ts';
+import { type ClusterClaim, disputeOf, KnownCluster, majorityClaim } from './known_cluster.ts';
 import { openConnection, type TcpConnection } from './tcp_connection.ts';
 
 const HOST_PORT = /^(\[[0-9a-fA-F:.]+\]|[^\s:[\]]+):\d{1,5}$/;
@@ -26,6 +30,8 @@ const FIRST_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 2_000;
 /** A node counts as gone after this many failed attempts. Until then it may still be starting. */
 const FAILURES_UNTIL_GONE = 6;
+/** How long the first endpoint's cluster waits for endpoints that neither respond nor refuse. */
+const MAX_VOTE_MS = 1_000;
 /** Connection errors that retrying cannot fix. */
 const PERMANENT: ReadonlySet<ErrorCode> = new Set([
   ...(['UNSUPPORTED_VERSION', 'CLUSTER_MISMATCH', 'AUTH_FAILED', 'UNSUPPORTED'] as const),
@@ -43,6 +49,8 @@ interface Endpoint {
   failures: number;
   nextTryMs: number;
   lastError: KvError | undefined;
+  /** What the node said about itself, if it belongs to another cluster. */
+  stranger: ClusterClaim | undefined;
 }
 
 /** Returns the address to dial for a member, or an empty string if it has none. */
@@ -74,7 +82,12 @@ export class Endpoints {
   private readonly authenticating = new Set<TcpConnection>();
   private leaderId = 0;
   private leaderAddress: string | undefined;
-  private clusterId: string | undefined;
+  /** Connections that wait for the choice of the cluster. */
+  private readonly undecided = new Map<Endpoint, TcpConnection>();
+  private voteDeadlineMs = Number.POSITIVE_INFINITY;
+  private cluster: KnownCluster | undefined;
+  /** True if the endpoints disagree, and no majority supports this client's cluster. Permanent. */
+  private isDisputed = false;
   /** How many of `endpoints` the caller configured. */
   private given = 0;
   private nextIndex = 0;
@@ -175,8 +188,9 @@ export class Endpoints {
     return codes.size === 1 && code !== undefined && PERMANENT.has(code) ? code : 'UNAVAILABLE';
   }
 
-  /** True if only a different cluster responds at the known addresses, as happens after a restore. */
-  private get isDifferentCluster(): boolean {
+  /** True if the endpoints disagree, or only another cluster responds at them, as after a restore. */
+  get isDifferentCluster(): boolean {
+    if (this.isDisputed) return true;
     const known = [...this.endpoints.values()];
     return (
       known.some(({ lastError }) => lastError?.code === 'CLUSTER_MISMATCH') &&
@@ -199,6 +213,7 @@ export class Endpoints {
       if (connection.ended) this.draining.delete(connection);
     }
     for (const connection of this.authenticating) connection.sweep(nowMs);
+    this.chooseCluster();
     const lost = unanswered || this.usable.length === 0;
     for (const endpoint of this.endpoints.values()) {
       const { connection, connecting, former } = endpoint;
@@ -243,11 +258,19 @@ export class Endpoints {
     this.options.changed();
   }
 
+  /** Applies the lineage from a membership response. On a fork, closes the connection and returns false. */
+  updateLineage(connection: TcpConnection, lineage: Lineage): boolean {
+    const isOwn = this.cluster?.learn({ ...connection.welcome, lineage }) === undefined;
+    if (!isOwn) connection.close();
+    return isOwn;
+  }
+
   close(): void {
     this.closed = true;
     for (const { connection } of this.endpoints.values()) connection?.close();
     for (const connection of this.draining) connection.close();
-    for (const connection of this.authenticating) connection.close();
+    for (const connection of [...this.authenticating, ...this.undecided.values()]) connection.close();
+    this.undecided.clear();
     this.draining.clear();
     this.endpoints.clear();
   }
@@ -271,6 +294,7 @@ export class Endpoints {
       failures: 0,
       nextTryMs: 0,
       lastError: undefined,
+      stranger: undefined,
     };
     this.endpoints.set(address, endpoint);
     this.connect(endpoint);
@@ -288,6 +312,7 @@ export class Endpoints {
   }
 
   private connect(endpoint: Endpoint): void {
+    if (this.isDisputed) return;
     endpoint.connecting = true;
     openConnection(endpoint.address, {
       ports: this.options.ports,
@@ -301,12 +326,64 @@ export class Endpoints {
       progressed: () => this.options.changed(),
     }).then(
       (connection) => this.onHandshake(endpoint, connection),
-      (error) => this.failed(endpoint, asKvError(error)),
+      (error) => {
+        this.failed(endpoint, asKvError(error));
+        this.chooseCluster();
+      },
     );
   }
 
-  /** Authenticates a connection after its handshake, before any call uses it. */
   private onHandshake(endpoint: Endpoint, connection: TcpConnection): void {
+    if (this.closed || this.isDisputed) {
+      connection.close();
+    } else if (this.cluster === undefined) {
+      const { ports, connectTimeoutMs } = this.options;
+      const deadlineMs = ports.clock.monotonicMs() + Math.min(MAX_VOTE_MS, connectTimeoutMs / 2);
+      this.voteDeadlineMs = Math.min(this.voteDeadlineMs, deadlineMs);
+      this.undecided.set(endpoint, connection);
+      this.chooseCluster();
+    } else {
+      const { welcome } = connection;
+      this.admit(endpoint, connection, this.cluster.learn(welcome) ?? this.cluster.checkCaughtUp(welcome));
+    }
+  }
+
+  /** Binds the client to a cluster as soon as the responses so far allow it. */
+  private chooseCluster(): void {
+    const responders = [...this.undecided];
+    if (responders.length === 0) return;
+    const claims = responders.map(([, connection]) => connection.welcome);
+    const isComplete =
+      this.options.ports.clock.monotonicMs() >= this.voteDeadlineMs ||
+      [...this.endpoints.values()].every((one) => !one.connecting || this.undecided.has(one));
+    const chosen = majorityClaim(claims, isComplete ? claims.length : this.given);
+    if (chosen === undefined && !isComplete) return;
+    this.undecided.clear();
+    if (chosen === undefined) this.isDisputed = true;
+    else this.cluster = new KnownCluster(chosen);
+    // Count all nodes of the chosen cluster before a stranger is weighed against them.
+    const objections = claims.map((claim) => (this.cluster ? this.cluster.learn(claim) : disputeOf(claim)));
+    for (const [i, [endpoint, connection]] of responders.entries())
+      this.admit(endpoint, connection, objections[i]);
+  }
+
+  private admit(endpoint: Endpoint, connection: TcpConnection, objection: KvError | undefined): void {
+    endpoint.stranger = objection?.code === 'CLUSTER_MISMATCH' ? connection.welcome : undefined;
+    if (objection === undefined) {
+      this.authenticate(endpoint, connection);
+      return;
+    }
+    connection.close();
+    const known = [...this.endpoints.values()];
+    if (this.cluster?.isOutvotedBy(known.flatMap(({ given, stranger }) => (given && stranger) || []))) {
+      this.isDisputed = true;
+      for (const other of known) other.connection?.close();
+    }
+    this.failed(endpoint, objection);
+  }
+
+  /** Authenticates a connection before any call uses it. */
+  private authenticate(endpoint: Endpoint, connection: TcpConnection): void {
     const { credentials } = this.options;
     if (credentials === undefined || this.closed || !connection.usable) {
       this.connected(endpoint, connection);
@@ -328,7 +405,7 @@ export class Endpoints {
 
   private connected(endpoint: Endpoint, connection: TcpConnection): void {
     endpoint.connecting = false;
-    if (this.closed || this.endpoints.get(endpoint.address) !== endpoint) {
+    if (this.closed || this.isDisputed || this.endpoints.get(endpoint.address) !== endpoint) {
       connection.close();
       return;
     }
@@ -337,18 +414,10 @@ export class Endpoints {
       this.failed(endpoint, new KvError('UNAVAILABLE', 'the node closed the connection'));
       return;
     }
-    const { clusterId, leader } = connection.welcome;
-    this.clusterId ??= clusterId;
-    if (clusterId !== this.clusterId) {
-      connection.close();
-      const message = `the node belongs to cluster ${clusterId}, the others to ${this.clusterId}`;
-      this.failed(endpoint, new KvError('CLUSTER_MISMATCH', message));
-      return;
-    }
     endpoint.connection = connection;
     endpoint.failures = 0;
     endpoint.lastError = undefined;
-    if (this.leaderId === 0) this.setLeader(leader);
+    if (this.leaderId === 0) this.setLeader(connection.welcome.leader);
     this.options.onStaleMembers();
     this.options.changed();
   }

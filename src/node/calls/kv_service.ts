@@ -31,6 +31,7 @@ import type {
 } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
+import { type Lineage, termStarts } from '../../wire/messages/lineage.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -49,6 +50,7 @@ import type {
   WatchRequest,
 } from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
+import type { LineageRecord } from '../directory/lineage_record.ts';
 import type { Applier } from '../replication/applier.ts';
 import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 import type { ReadBarrier } from '../replication/read_barrier.ts';
@@ -103,6 +105,7 @@ export interface KvServiceOptions {
   /** Returns how often this process has stalled for longer than an election timeout. */
   readonly stallCount: () => number;
   readonly status: () => NodeStatus;
+  readonly lineage: LineageRecord;
   /** Throws if the node is stopping, has failed or was removed. */
   readonly checkOpen: () => void;
   /** True while the disk is full and only writes that free space are accepted (disk_reserve.ts). */
@@ -278,6 +281,13 @@ export class KvService implements LocalService {
       leader: raft.leader,
       revision: stateMachine.revision,
     };
+  }
+
+  lineage(): Lineage {
+    const { lineage, applier, config } = this.#options;
+    const known = lineage.at(applier);
+    // Without fsync, a crash may take back the newest entries. Clients must not mistake that for a rollback.
+    return config.storage.durability === 'fsync' ? known : termStarts(known);
   }
 
   clusterStatus(options?: CallOptions): Promise<NodeStatus[]> {

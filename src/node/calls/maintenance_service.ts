@@ -7,6 +7,7 @@
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { CommandResult, PlainCommand } from '../../kv/model/command.ts';
+import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Clock, Timers } from '../../ports.ts';
@@ -34,7 +35,7 @@ import type { Applier } from '../replication/applier.ts';
 import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 import type { Snapshots } from '../replication/snapshots.ts';
 import type { Waiters } from '../waiters.ts';
-import { hashKeys } from './reads/key_hash.ts';
+import { hashRange } from './reads/key_hash.ts';
 import type { LogPages } from './reads/log_pages.ts';
 
 const MAX_HASHES = 4;
@@ -142,11 +143,13 @@ export class MaintenanceService {
     const deadlineMs = this.#deadline(options, HASH_TIMEOUT_MS);
     const check = (): void => {
       checkOpen();
+      this.#options.pinnedRevisions.touch(compactRevision);
       if (this.#options.clock.monotonicMs() >= deadlineMs)
         throw new KvError('TIMEOUT', 'the hash could not be computed in time');
     };
     try {
-      return await hashKeys({ ...this.#options, check }, revision, compactRevision);
+      const range = { start: USER_SPACE_START, end: USER_SPACE_END, revision, compactRevision };
+      return { revision, compactRevision, ...(await hashRange({ ...this.#options, check }, range)) };
     } finally {
       this.#activeHashes--;
     }

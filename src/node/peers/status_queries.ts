@@ -5,13 +5,37 @@
  *     question := { NAME: ... }          answer := { NAME: ... }          JSON
  *
  * A new peer call therefore needs no new operation code. If the response lacks NAME, the caller knows that
- * the peer does not support the query.
+ * the peer does not support the query. Release 0.2.0 rejects an unknown query with PROTOCOL.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
-import { decodeJson } from '../../wire/peer_codec.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
+import type { PeerRpc } from './peer_rpc.ts';
 
 const querySchema = z.record(z.string(), z.unknown());
+
+export type StatusResponders = Readonly<Record<string, (body: Uint8Array) => Promise<Uint8Array>>>;
+
+/**
+ * Sends a query. Returns undefined if the peer's release does not support it.
+ * @throws KvError UNAVAILABLE, TIMEOUT, or the peer's own error
+ */
+export async function askPeer<T>(
+  rpc: PeerRpc,
+  peer: NodeId,
+  question: object,
+  answerSchema: z.ZodType<T>,
+  timeoutMs: number,
+): Promise<T | undefined> {
+  try {
+    const body = await rpc.call(peer, PEER_STATUS, encodeJson(question), timeoutMs);
+    return answerSchema.safeParse(decodeJson(body)).data;
+  } catch (error) {
+    if (error instanceof KvError && error.code === 'PROTOCOL') return undefined;
+    throw error;
+  }
+}
 
 /**
  * Dispatches a query to the function registered under its name.
@@ -19,7 +43,7 @@ const querySchema = z.record(z.string(), z.unknown());
  */
 export async function dispatchStatusQuery(
   body: Uint8Array,
-  responders: Readonly<Record<string, (body: Uint8Array) => Promise<Uint8Array>>>,
+  responders: StatusResponders,
 ): Promise<Uint8Array> {
   const { success, data } = querySchema.safeParse(decodeJson(body));
   const name = success ? Object.keys(responders).find((known) => Object.hasOwn(data, known)) : undefined;

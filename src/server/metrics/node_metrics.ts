@@ -38,8 +38,16 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
   );
 }
 
-export function addStateMetrics(metrics: Metrics, { storage, watches, diskReserve }: NodeParts): void {
+export function addStateMetrics(
+  metrics: Metrics,
+  { storage, watches, diskReserve, checks }: NodeParts,
+): void {
   const { stateMachine } = storage;
+  metrics.counter(
+    'kvorum_hash_ranges_confirmed_total',
+    'Key ranges whose hash a peer has confirmed.',
+    () => checks.hashes.confirmedRanges,
+  );
   metrics.gauge(
     'kvorum_disk_free_bytes',
     'Room on the disk of the data directory.',

@@ -36,6 +36,7 @@ import {
   MIN_RECORD_BYTES,
 } from '../commands/result_codec.ts';
 import { readSelection, writeSelection } from '../commands/selection_codec.ts';
+import type { Lineage } from '../messages/lineage.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -48,6 +49,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../messages/messages.ts';
+import { readLineage, writeLineage } from './lineage_codec.ts';
 
 /** 'KVRM' as a little-endian u32. */
 export const MAGIC = 0x4d52564b;
@@ -63,6 +65,8 @@ const SCAN_KEYS_ONLY = 2;
 const SCAN_END = 4;
 const RANGE_END = 1;
 const FEATURE_TRACES = 1;
+/** A lineage follows the feature flags. */
+const FEATURE_LINEAGE = 2;
 const WATCH_PREV_KV = 1;
 const WATCH_END = 2;
 const WATCH_NO_PUT = 4;
@@ -88,6 +92,8 @@ export interface Welcome {
   readonly limits: WelcomeLimits;
   /** True if the node has tracing enabled and accepts TRACE frames. */
   readonly traces?: boolean | undefined;
+  /** The node's lineage. Releases before 0.3.0 send none. */
+  readonly lineage?: Lineage | undefined;
 }
 export interface WelcomeLimits {
   readonly maxFrameBytes: number;
@@ -134,12 +140,15 @@ export function writeWelcome(writer: ByteWriter, welcome: Welcome): void {
     .varint(limits.maxSessionResults)
     .varint(limits.maxRequests)
     .varint(limits.idleTimeoutMs);
-  if (welcome.traces === true) writer.varint(FEATURE_TRACES);
+  const { traces, lineage } = welcome;
+  const features = (traces === true ? FEATURE_TRACES : 0) | (lineage === undefined ? 0 : FEATURE_LINEAGE);
+  if (features !== 0) writer.varint(features);
+  if (lineage !== undefined) writeLineage(writer, lineage);
 }
 
 export function readWelcome(reader: ByteReader): Welcome {
   if (reader.u32() !== MAGIC) throw malformed('not the Kvorum client protocol');
-  return {
+  const welcome = {
     version: reader.u8(),
     nodeId: reader.varint(),
     leader: reader.varint(),
@@ -155,7 +164,12 @@ export function readWelcome(reader: ByteReader): Welcome {
       maxRequests: reader.varint(),
       idleTimeoutMs: reader.varint(),
     },
-    traces: reader.offset < reader.end && (reader.varint() & FEATURE_TRACES) !== 0,
+  };
+  const features = reader.remaining > 0 ? reader.varint() : 0;
+  return {
+    ...welcome,
+    traces: (features & FEATURE_TRACES) !== 0,
+    ...((features & FEATURE_LINEAGE) !== 0 && { lineage: readLineage(reader) }),
   };
 }
 

@@ -95,6 +95,11 @@ export function lineageUpTo(lineage: Lineage, index: number): Lineage {
   return { ...lineage, terms };
 }
 
+/** Returns what a lineage states about the first entry of each term. */
+export function termStarts({ terms }: Lineage): Lineage {
+  return { terms: terms.map((span) => ({ ...span, last: span.first })) };
+}
+
 /** Returns whether decoded terms satisfy the invariants of a lineage. */
 export function areValidTerms(terms: readonly TermSpan[]): boolean {
   return (

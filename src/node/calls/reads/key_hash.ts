@@ -1,5 +1,5 @@
 /**
- * Hashes the user keyspace between two revisions, to detect divergence between nodes.
+ * Hashes a key range between two revisions, to detect divergence between nodes.
  *
  * For each key, the hash covers the versions above the compact revision, and the newest one at or below it
  * unless that is a tombstone. Versions that LSM compaction may drop are excluded, so the hash does not depend
@@ -15,13 +15,10 @@
  */
 import { createHash, type Hash } from 'node:crypto';
 import { KvError } from '../../../errors.ts';
-import { USER_SPACE_END, USER_SPACE_START } from '../../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { Timers } from '../../../ports.ts';
-import { compareKeys, FLAG_TOMBSTONE, type StoredRecord } from '../../../record.ts';
+import { compareKeys, FLAG_TOMBSTONE, type KeyRange, keyAfter, type StoredRecord } from '../../../record.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
-import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
-import type { PinnedRevisions } from '../../replication/pinned_revisions.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
@@ -32,33 +29,38 @@ export interface KeyHashOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly timers: Timers;
-  readonly pinnedRevisions: PinnedRevisions;
-  /** Called between pages. Throws to abort the scan. */
+  /** Called before each page. Throws to abort the scan. */
   readonly check: () => void;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly pendingInstall: () => Promise<void> | undefined;
 }
 
+export interface HashedRange extends KeyRange {
+  readonly revision: number;
+  readonly compactRevision: number;
+}
+
 /**
- * REQUIRES: `compactRevision` <= `revision` <= the store's revision.
+ * Hashes a range, or as many of its first keys as fit into `maxPages` pages. `next` is the key at which the
+ * rest begins.
+ * REQUIRES: `compactRevision` <= `revision` <= the store's revision, and both are equal if `maxPages` is set.
  * @throws KvError CORRUPT, or COMPACTED if the store is compacted past `compactRevision` before or during the
  * scan
  */
-export async function hashKeys(
+export async function hashRange(
   options: KeyHashOptions,
-  revision: number,
-  compactRevision: number,
-): Promise<KeyHash> {
-  const { engine, stateMachine, timers, pinnedRevisions, check } = options;
+  { start, end, revision, compactRevision }: HashedRange,
+  maxPages = Number.POSITIVE_INFINITY,
+): Promise<{ readonly hash: string; readonly versions: number; readonly next?: Uint8Array }> {
+  const { engine, stateMachine, timers, check } = options;
   const walk = new VersionHasher(compactRevision);
   let after: { key: Uint8Array; modRevision: number } | undefined;
-  for (;;) {
+  for (let pages = 1; ; pages++) {
     for (let wait = options.pendingInstall(); wait !== undefined; wait = options.pendingInstall()) await wait;
     check();
-    pinnedRevisions.touch(compactRevision);
     const page = await engine.versions({
-      start: USER_SPACE_START,
-      end: USER_SPACE_END,
+      start,
+      end,
       after,
       minRevision: 0,
       maxRevision: revision,
@@ -71,11 +73,13 @@ export async function hashKeys(
     if (stateMachine.compactRevision > compactRevision)
       throw compactedError(compactRevision, stateMachine.compactRevision);
     const last = page.records.at(-1);
-    if (!page.more || last === undefined) break;
-    after = { key: new Uint8Array(last.key), modRevision: last.modRevision };
+    if (!page.more || last === undefined) return walk.finish();
+    if (pages >= maxPages) return { ...walk.finish(), next: keyAfter(last.key) };
+    // The hash ignores a key's older versions below the compact revision, so skip them unread.
+    const modRevision = last.modRevision <= compactRevision ? 1 : last.modRevision;
+    after = { key: new Uint8Array(last.key), modRevision };
     await new Promise<void>((resolve) => timers.afterIo(resolve));
   }
-  return { revision, compactRevision, ...walk.finish() };
 }
 
 function compactedError(requested: number, compactRevision: number): KvError {

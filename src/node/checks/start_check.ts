@@ -29,9 +29,9 @@ import {
   FRAME_RAFT,
   PEER_STATUS,
 } from '../../wire/peer_codec.ts';
+import { type Epoch, type EpochRecord, epochSchema } from '../directory/epoch_record.ts';
+import { asStorageError } from '../directory/storage_error.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
-import { type Epoch, type EpochRecord, epochSchema } from './epoch_record.ts';
-import { asStorageError } from './storage_error.ts';
 
 const ROUND_MS = 1_000;
 /**
@@ -82,6 +82,8 @@ export interface StartCheckOptions {
    * lose its newest entries, and the leader resends them.
    */
   readonly keepsAcknowledged: boolean;
+  /** Whether a majority of the founders is enough to bootstrap (`membership.bootstrapWithMajority`). */
+  readonly bootstrapsWithMajority: boolean;
   /** Reports that a follower's log ends at `lastIndex`, even if it acknowledged more. */
   readonly onLogEnd: (follower: NodeId, lastIndex: number) => void;
   /** Stops the node with a fatal error. */
@@ -202,7 +204,7 @@ export class StartCheck {
       .map(({ id, peerAddress }) => `${id} (${peerAddress})`)
       .join(', ');
     return record.founding
-      ? `a new cluster begins when its founders have found each other, and there is no answer yet from node ${missing}: start it, or found the cluster with the nodes that are there and let the others join later (--join)`
+      ? `a new cluster begins when its founders have found each other, and there is no answer yet from node ${missing}: start it, or found the cluster with the nodes that are there and let the others join later (--join). If none of the founders has ever run, membership.bootstrapWithMajority lets a majority of them begin`
       : `this node takes part again when a majority is there, and there is no answer yet from node ${missing}`;
   }
 
@@ -262,14 +264,14 @@ export class StartCheck {
     const { raft, keepsAcknowledged } = this.#options;
     const { id, term, lastIndex } = raft.status();
     if (answer?.accepted === false) {
-      return this.#failStateLost(
+      return this.stopForGood(
         `this is not the data directory that node ${id} last ran with, as node ${peer} remembers: it was emptied, or copied back from a backup`,
       );
     }
     const held = answer?.held ?? { term: 0, index: 0 };
     const isBehind = term < held.term || (term === held.term && lastIndex < held.index);
     if (isBehind && keepsAcknowledged) {
-      return this.#failStateLost(
+      return this.stopForGood(
         `the log ends at entry ${lastIndex} in term ${term}, but node ${peer} knows that node ${id} was at entry ${held.index} in term ${held.term}: the directory was copied back from a backup, or the end of its log is damaged`,
       );
     }
@@ -281,7 +283,8 @@ export class StartCheck {
     const responses = [...this.#accepted.values()];
     // The cluster may have shrunk while this node was down, so use the smallest reported quorum.
     const needed = Math.max(1, Math.min(this.#othersNeeded(), ...responses.map(({ others }) => others)));
-    if (!this.#options.record.founding) return responses.length >= needed;
+    if (!this.#options.record.founding || this.#options.bootstrapsWithMajority)
+      return responses.length >= needed;
     if (responses.filter(({ remembers }) => remembers).length >= needed) return true;
     const founders = this.#options.raft.status().configuration.voters.length;
     return responses.length >= founders - Math.floor(founders / 2);
@@ -299,9 +302,12 @@ export class StartCheck {
     );
   }
 
-  #failStateLost(problem: string): void {
+  /** Stops the node with MEMBER_STATE_LOST, and marks its directory so that it does not start again. */
+  stopForGood(problem: string, remedy?: string): void {
     const { record, raft, path, logger, onFailure } = this.#options;
-    const message = `${path}: ${problem}. A member that has forgotten what it promised must not vote, or acknowledged writes could be lost. Remove it on a node that runs ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster`;
+    if (this.#closed || record.lost !== '') return;
+    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it on a node that runs ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster`;
+    const message = `${path}: ${problem}. ${remedy ?? replace}`;
     this.#epoch = undefined;
     this.#passed = false;
     this.#timer?.cancel();

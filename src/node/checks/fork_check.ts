@@ -1,0 +1,149 @@
+/**
+ * Compares this node's lineage with those of its peers, and keeps Raft traffic of another history out
+ * (docs/decisions/0023_a_history_has_an_identity.md).
+ *
+ * Invariants:
+ * - The lineage is the first frame on every connection, so a fork is known before the peer's Raft messages.
+ * - A peer of a release without lineages counts as having the same history.
+ */
+import * as z from 'zod';
+import type { ForeignDial } from '../../../transports/transport.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Clock } from '../../ports.ts';
+import { isSoleVoter, isVoter } from '../../raft/configuration.ts';
+import type { NodeId, RaftCore } from '../../raft/types.ts';
+import { lineageSchema } from '../../wire/lineage_schema.ts';
+import { findFork } from '../../wire/messages/lineage.ts';
+import { encodeJson } from '../../wire/peer_codec.ts';
+import type { LineageRecord } from '../directory/lineage_record.ts';
+import { parsePeerJson } from '../peers/peer_json.ts';
+import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { askPeer } from '../peers/status_queries.ts';
+import type { Applier } from '../replication/applier.ts';
+
+const TIMEOUT_MS = 1_000;
+/** An older store is not stopped by a dial: a misconfigured stranger must not end a store in use. */
+const NEW_STORE_MS = 24 * 3_600_000;
+
+/** `isVoter`: whether the sender is a voter in the configuration that it has applied. */
+const claimSchema = z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema });
+const querySchema = z.object({ lineage: claimSchema });
+type Claim = z.infer<typeof claimSchema>;
+
+export interface ForkCheckOptions {
+  readonly record: LineageRecord;
+  readonly raft: RaftCore;
+  readonly applier: Applier;
+  readonly rpc: PeerRpc;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Stops this node for good. Without `remedy`, the operator is told to replace the member. */
+  readonly stop: (problem: string, remedy?: string) => void;
+}
+
+export class ForkCheck {
+  readonly #options: ForkCheckOptions;
+  readonly #forked = new Set<NodeId>();
+  /** For each peer without a fork, this node's applied term and leader at the last comparison. */
+  readonly #compared = new Map<NodeId, string>();
+
+  constructor(options: ForkCheckOptions) {
+    this.#options = options;
+  }
+
+  isForked(peer: NodeId): boolean {
+    return this.#forked.has(peer);
+  }
+
+  /** Call before sending anything else on a new connection. */
+  onConnected(peer: NodeId): void {
+    this.#compared.delete(peer);
+    this.#compareWith(peer);
+  }
+
+  /** Repeats the comparisons that failed, found a fork, or predate the current term. */
+  run(): void {
+    const { raft } = this.#options;
+    for (const { id } of raft.status().configuration.members)
+      if (id !== raft.id && this.#compared.get(id) !== this.#occasion) this.#compareWith(id);
+  }
+
+  /** Compares a peer's lineage, synchronously, and responds with this node's. @throws KvError PROTOCOL */
+  async answer(body: Uint8Array): Promise<Uint8Array> {
+    this.#judge(parsePeerJson(querySchema, body).lineage);
+    return encodeJson({ lineage: this.#claim() });
+  }
+
+  /** Stops a new store if a member of another cluster expects one of its own at this address. */
+  onForeignDial({ clusterId, from, to, remote }: ForeignDial): void {
+    const { record, raft, clock, stop } = this.#options;
+    const neverHadPeers = raft.status().configuration.lastId === raft.id && this.#isSoleVoter;
+    const isNew =
+      record.bootstrappedMs > 0 && Math.abs(clock.wallMs() - record.bootstrappedMs) < NEW_STORE_MS;
+    if (!neverHadPeers || !isNew) return;
+    stop(
+      `this store began empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
+      `To replace the member, remove it on a node that runs ("kvorum member remove ${to}"), then start it with an empty data directory and --join HOST:PORT. To keep this store instead, stop the other cluster or choose another --peer-listen, and delete epochs.json`,
+    );
+  }
+
+  get #occasion(): string {
+    return `${this.#options.applier.appliedTerm} ${this.#options.raft.leader}`;
+  }
+
+  get #isSoleVoter(): boolean {
+    const { raft } = this.#options;
+    return isSoleVoter(raft.status().configuration, raft.id);
+  }
+
+  #claim(): Claim {
+    const { record, raft, applier } = this.#options;
+    return {
+      id: raft.id,
+      isVoter: isVoter(applier.appliedConfiguration, raft.id),
+      history: record.at(applier),
+    };
+  }
+
+  #compareWith(peer: NodeId): void {
+    const { rpc, logger } = this.#options;
+    const occasion = this.#occasion;
+    askPeer(rpc, peer, { lineage: this.#claim() }, querySchema, TIMEOUT_MS).then(
+      (response) => {
+        if (response === undefined) this.#forked.delete(peer);
+        else this.#judge(response.lineage);
+        if (!this.#forked.has(peer)) this.#compared.set(peer, occasion);
+      },
+      (error) => logger.debug('a peer has not sent its lineage', { peer, error }),
+    );
+  }
+
+  #judge({ id: peer, isVoter: peerVotes, history }: Claim): void {
+    const { record, raft, applier, logger, stop } = this.#options;
+    const { configuration, lastIndex } = raft.status();
+    const fork = findFork(record.at(applier), history);
+    // Only a sole voter can commit entries, so no other voter's log may reach beyond its own.
+    const isAhead = (history.terms.at(-1)?.last ?? 0) > lastIndex;
+    if (this.#isSoleVoter && peerVotes && (fork !== undefined || isAhead)) {
+      this.#forked.add(peer);
+      return stop(
+        `this node knows no other voter, but node ${peer} is a voter and has entries that are missing here: the directory was copied back from before the cluster grew`,
+      );
+    }
+    if (fork === undefined) {
+      this.#forked.delete(peer);
+      if (peer === raft.leader) record.adopt(history, applier);
+      return;
+    }
+    if (!this.#forked.has(peer))
+      logger.error(`node ${peer} has another history; its Raft messages are ignored`, { peer, index: fork });
+    this.#forked.add(peer);
+    this.#compared.delete(peer);
+    const others = configuration.voters.filter((id) => this.#forked.has(id));
+    if (others.length > configuration.voters.length / 2) {
+      stop(
+        `a majority of the voters (${others.join(', ')}) has another history, at least from entry ${fork} on: they or this node were bootstrapped again, restored or rolled back. If this directory has the data that you need, make it a cluster of its own with "kvorum recover"`,
+      );
+    }
+  }
+}

@@ -1,0 +1,157 @@
+/**
+ * Compares this node's keys with those of its peers, a small range at a time, and stops the node if it
+ * differs from a majority of the voters.
+ *
+ * A round hashes the next keys at this node's revision and asks one voter for the hash of the same range.
+ * Only a difference makes it ask all of them.
+ *
+ * Invariants:
+ * - At most one round is in flight, and it reads at most `PAGES_PER_ROUND` pages here.
+ * - A range that differs is compared again in every round until a majority decides.
+ * - A peer that does not respond, or has compacted the revision, counts neither for nor against this node.
+ */
+import * as z from 'zod';
+import { KvError } from '../../errors.ts';
+import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
+import type { Alarm } from '../../kv/model/maintenance_command.ts';
+import type { BoundedWarnings } from '../../observability/bounded_warnings.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Clock } from '../../ports.ts';
+import type { NodeId, RaftCore } from '../../raft/types.ts';
+import { encodeJson } from '../../wire/peer_codec.ts';
+import { hashRange, type KeyHashOptions } from '../calls/reads/key_hash.ts';
+import { parsePeerJson } from '../peers/peer_json.ts';
+import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { askPeer } from '../peers/status_queries.ts';
+import type { Applier } from '../replication/applier.ts';
+import type { Waiters } from '../waiters.ts';
+
+const PAGES_PER_ROUND = 2;
+/** A peer with the same keys needs about as many pages. More than this many give no response. */
+const MAX_PAGES_FOR_PEER = 64;
+const TIMEOUT_MS = 5_000;
+/** The hash of a peer that has applied the entry without reaching the revision. */
+const REVISION_MISSING = 'revision missing';
+
+const count = z.number().int().min(0);
+/** `revision` is the sender's revision at `index`. The keys are in base64. */
+const requestSchema = z.object({
+  rangeHash: z.object({ index: count, revision: count, start: z.base64(), end: z.base64() }),
+});
+const responseSchema = z.object({ rangeHash: z.string().max(64) });
+type Request = z.infer<typeof requestSchema>;
+
+export interface HashCheckOptions extends KeyHashOptions {
+  readonly raft: RaftCore;
+  readonly applier: Applier;
+  readonly waiters: Waiters;
+  readonly rpc: PeerRpc;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly warnings: BoundedWarnings;
+  /** 0 disables this node's rounds. It still responds to its peers. */
+  readonly intervalMs: number;
+  /** Stops this node for good. */
+  readonly stop: (problem: string) => void;
+  readonly raiseAlarm: (alarm: Alarm) => Promise<unknown>;
+}
+
+export class HashCheck {
+  readonly #options: HashCheckOptions;
+  #start: Uint8Array = USER_SPACE_START;
+  #rounds = 0;
+  #dueMs: number;
+  /** The number of ranges that a peer has confirmed. */
+  confirmedRanges = 0;
+
+  constructor(options: HashCheckOptions) {
+    this.#options = options;
+    this.#dueMs = options.clock.monotonicMs() + options.intervalMs;
+  }
+
+  /** Starts a round if one is due. */
+  run(): void {
+    const { clock, intervalMs, raft, logger } = this.#options;
+    if (intervalMs === 0 || clock.monotonicMs() < this.#dueMs || raft.leader === 0) return;
+    const peers = raft.status().configuration.voters.filter((id) => id !== raft.id);
+    if (peers.length === 0) return;
+    this.#dueMs = Number.POSITIVE_INFINITY;
+    void this.#round(peers)
+      .catch((error) => logger.debug('a key range was not compared', { error }))
+      .finally(() => {
+        this.#dueMs = clock.monotonicMs() + intervalMs;
+      });
+  }
+
+  /** @throws KvError PROTOCOL, TIMEOUT, COMPACTED, CORRUPT, OVERLOADED */
+  async answer(body: Uint8Array): Promise<Uint8Array> {
+    const { waiters, applier, stateMachine, clock } = this.#options;
+    const { index, revision, start, end } = parsePeerJson(requestSchema, body).rangeHash;
+    await waiters.until(
+      () => applier.appliedIndex >= index,
+      clock.monotonicMs() + TIMEOUT_MS / 2,
+      () => new KvError('TIMEOUT', `entry ${index} is not applied yet`),
+    );
+    await this.#options.pendingInstall();
+    if (stateMachine.revision < revision) return encodeJson({ rangeHash: REVISION_MISSING });
+    const range = { start: Buffer.from(start, 'base64'), end: Buffer.from(end, 'base64') };
+    const revisions = { revision, compactRevision: revision };
+    const { hash, next } = await hashRange(this.#options, { ...range, ...revisions }, MAX_PAGES_FOR_PEER);
+    if (next !== undefined) throw new KvError('OVERLOADED', 'the key range is too large to hash');
+    return encodeJson({ rangeHash: hash });
+  }
+
+  async #round(peers: readonly NodeId[]): Promise<void> {
+    const { applier, stateMachine, pendingInstall } = this.#options;
+    // Index and revision must belong together, which they do not while a snapshot is being installed.
+    if (pendingInstall() !== undefined) return;
+    const [index, revision] = [applier.appliedIndex, stateMachine.revision];
+    const start = this.#start;
+    const range = { start, end: USER_SPACE_END, revision, compactRevision: revision };
+    const { hash, next } = await hashRange(this.#options, range, PAGES_PER_ROUND);
+    const keys = { start: base64(start), end: base64(next ?? USER_SPACE_END) };
+    const request = { rangeHash: { index, revision, ...keys } };
+    const sample = await this.#hashOf(peers[this.#rounds++ % peers.length]!, request);
+    if (sample === undefined) return;
+    if (sample !== hash && !(await this.#agreesWithMajority(hash, peers, request))) return;
+    this.confirmedRanges++;
+    this.#start = next ?? USER_SPACE_START;
+  }
+
+  /** Asks all voters after one has differed. Stops this node if a majority agrees on another hash. */
+  async #agreesWithMajority(own: string, peers: readonly NodeId[], request: Request): Promise<boolean> {
+    const { raft, warnings, stop, raiseAlarm, stateMachine } = this.#options;
+    const hashes = await Promise.all(peers.map((peer) => this.#hashOf(peer, request)));
+    const { voters } = raft.status().configuration;
+    const holders = (hash: string): NodeId[] =>
+      voters.filter((id) => (id === raft.id ? own : hashes[peers.indexOf(id)]) === hash);
+    const majority = [own, ...hashes].find(
+      (hash) => hash !== undefined && holders(hash).length > voters.length / 2,
+    );
+    const { revision } = request.rangeHash;
+    if (majority !== undefined && majority !== own) {
+      stop(
+        `the keys at revision ${revision} differ from those of a majority of the voters (${holders(majority).join(', ')})`,
+      );
+      return false;
+    }
+    const differing = peers.filter((_, i) => hashes[i] !== undefined && hashes[i] !== own);
+    warnings.warn('nodes hold different data', { revision, nodes: differing.join() });
+    // All voters have responded and none can be called right, so writes stop until an operator decides.
+    if (majority === undefined && !hashes.includes(undefined) && !stateMachine.alarms.has('corrupt'))
+      await raiseAlarm({ type: 'corrupt', member: raft.id, byNode: true });
+    return majority !== undefined;
+  }
+
+  async #hashOf(peer: NodeId, request: Request): Promise<string | undefined> {
+    const { rpc, logger } = this.#options;
+    try {
+      return (await askPeer(rpc, peer, request, responseSchema, TIMEOUT_MS))?.rangeHash;
+    } catch (error) {
+      logger.debug('a peer has not sent the hash of a key range', { peer, error });
+      return undefined;
+    }
+  }
+}
+
+const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64');

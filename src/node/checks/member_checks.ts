@@ -1,0 +1,73 @@
+/**
+ * Wires together the checks that a member still is what its peers take it for: its epochs (start_check.ts),
+ * its lineage (fork_check.ts) and its keys (hash_check.ts). Each can stop the node with MEMBER_STATE_LOST.
+ */
+import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { FRAME_RAFT, FRAME_TIME } from '../../wire/peer_codec.ts';
+import type { EpochRecord } from '../directory/epoch_record.ts';
+import type { NodeStorage } from '../directory/node_storage.ts';
+import type { NodeOptions } from '../node_options.ts';
+import type { StatusResponders } from '../peers/status_queries.ts';
+import type { ReplicationParts } from '../replication/replication_parts.ts';
+import { ForkCheck } from './fork_check.ts';
+import { HashCheck, type HashCheckOptions } from './hash_check.ts';
+import { StartCheck } from './start_check.ts';
+
+type Wiring = Pick<HashCheckOptions, 'rpc' | 'pendingInstall' | 'check' | 'raiseAlarm'> & {
+  readonly record: EpochRecord;
+};
+
+export class MemberChecks {
+  readonly start: StartCheck;
+  readonly forks: ForkCheck;
+  readonly hashes: HashCheck;
+  /** The peer queries that the checks respond to. */
+  readonly responders: StatusResponders;
+
+  constructor(options: NodeOptions, storage: NodeStorage, replication: ReplicationParts, wiring: Wiring) {
+    const { config, ports, logger, path } = options;
+    const { raft, applier, waiters, readyLoop } = replication;
+    const { engine, stateMachine, lineage } = storage;
+    const shared = { ...wiring, ...ports, raft, applier, logger };
+    this.start = new StartCheck({
+      ...shared,
+      path,
+      keepsAcknowledged: config.storage.durability === 'fsync',
+      bootstrapsWithMajority: config.membership.bootstrapWithMajority,
+      onLogEnd: (id, lastIndex) => {
+        raft.followerLostEntries(id, lastIndex);
+        readyLoop.scheduleIfNeeded();
+      },
+      onFailure: (error) => readyLoop.fail(error),
+    });
+    const stop = (problem: string, remedy?: string): void => this.start.stopForGood(problem, remedy);
+    this.forks = new ForkCheck({ ...shared, record: lineage, stop });
+    this.hashes = new HashCheck({
+      ...shared,
+      engine,
+      stateMachine,
+      waiters,
+      warnings: new BoundedWarnings(logger, ports.clock),
+      intervalMs: config.node.rangeHashIntervalMs,
+      stop,
+    });
+    this.responders = {
+      epoch: (question) => this.start.answer(question),
+      lineage: (question) => this.forks.answer(question),
+      rangeHash: (question) => this.hashes.answer(question),
+    };
+  }
+
+  /** Whether to process a peer's frame. */
+  admits(from: NodeId, payload: Uint8Array): boolean {
+    const changesState = payload[0] === FRAME_RAFT || payload[0] === FRAME_TIME;
+    return !(changesState && this.forks.isForked(from)) && this.start.admits(from, payload);
+  }
+
+  /** Starts the comparisons that are due. Call about once a second. */
+  run(): void {
+    this.forks.run();
+    this.hashes.run();
+  }
+}
