@@ -1,7 +1,9 @@
 /** Assesses an archive's health: its lag, its gaps and whether an archiver is running. Does no I/O. */
 import { formatDuration } from '../foundation/durations.ts';
+import { leaseName } from './archive/archive_format.ts';
 import type { ArchiveStatus } from './archive/archive_lease.ts';
 import type { Coverage } from './archive/coverage.ts';
+import { describeGeneration, historiesOf } from './archive/histories.ts';
 
 export interface ArchiveHealth {
   /** All writes up to this time on the store's clock are archived. 0 if nothing is archived. */
@@ -17,18 +19,19 @@ export interface HealthOptions {
 }
 
 export function healthOf(
-  { stretches, gaps }: Coverage,
+  coverage: Coverage,
   status: ArchiveStatus | undefined,
   { nowMs, maxLagMs }: HealthOptions,
 ): ArchiveHealth {
+  const { stretches, gaps, generations } = coverage;
   const newest = stretches.at(-1);
+  const current = generations.findLast(({ isPruned }) => !isPruned);
   const progress = status?.progress;
-  const isCurrent = newest !== undefined && progress?.generation === newest.generation.name;
-  const confirmedMs = isCurrent && newest.to.index >= progress.index ? progress.confirmedMs : 0;
-  const upToMs = Math.max(newest?.to.timeMs ?? 0, confirmedMs);
+  const upToMs = newest?.untilMs ?? 0;
   const problems: string[] = [];
   if (newest === undefined) problems.push('there is no snapshot: nothing can be restored');
   if (status === undefined) problems.push('nobody has archived here');
+  else if (status.isDamaged === true) problems.push(`${leaseName(status.term)} is damaged`);
   else if (status.released) problems.push(`no archiver runs: the last one, ${status.holder}, was stopped`);
   else if (nowMs - status.renewedMs > 2 * status.ttlMs)
     problems.push(
@@ -36,8 +39,19 @@ export function healthOf(
     );
   if (newest !== undefined && nowMs - upToMs > maxLagMs)
     problems.push(`the archive is ${formatDuration(roundToSeconds(nowMs - upToMs))} behind`);
-  if (newest !== undefined && progress !== undefined && !isCurrent)
+  if (newest !== undefined && current?.name !== newest.generation.name)
     problems.push('the newest generation has no snapshot yet');
+  else if (newest !== undefined && newest.to.index < current!.end.index)
+    problems.push(
+      `the log after revision ${newest.to.revision} is missing or damaged: the newest state can't be restored`,
+    );
+  const histories = historiesOf(coverage);
+  if (histories.length > 1) {
+    const list = histories.map((history) => describeGeneration(history.at(-1)!)).join(', ');
+    problems.push(
+      `there are ${histories.length} unrelated histories, so a restore needs --generation: ${list}`,
+    );
+  }
   if (gaps.length > 0) problems.push(`there ${gaps.length === 1 ? 'is 1 gap' : `are ${gaps.length} gaps`}`);
   if (progress !== undefined && progress.problem !== '') problems.push(progress.problem);
   return { upToMs, problems };

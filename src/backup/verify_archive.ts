@@ -1,12 +1,14 @@
 /**
  * Verifies an archive by reading every snapshot part, record and log entry, and checks that adjacent segments
- * share one history.
+ * share one history and that no log is missing.
  */
 import { KvError, messageOf } from '../errors.ts';
 import {
   type ArchivedSnapshot,
   type LogSegment,
+  logFolder,
   segmentName,
+  snapshotFolder,
   snapshotName,
 } from './archive/archive_format.ts';
 import type { ArchiveReader } from './archive/archive_reader.ts';
@@ -30,13 +32,30 @@ export async function* verifyArchive(
   reader: ArchiveReader,
   newestOnly: boolean,
 ): AsyncGenerator<CheckResult, void, undefined> {
-  const { stretches } = await reader.coverage();
+  const { stretches, gaps, generations } = await reader.coverage();
   const chosen = newestOnly ? stretches.slice(-1) : stretches;
   for (const range of chosen) {
     const snapshots = newestOnly ? range.snapshots.slice(-1) : range.snapshots;
     for (const snapshot of snapshots) yield await verifySnapshot(reader, snapshot);
     yield* verifySegments(reader, range, newestOnly ? snapshots[0]!.index : 0);
   }
+  for (const { generation, after, before } of newestOnly ? [] : gaps)
+    yield missingLog(generation.name, after.index, before.index);
+  for (const { name, ranges, end, isPruned } of newestOnly ? generations.slice(-1) : generations) {
+    const index = ranges.at(-1)?.to.index;
+    if (index !== undefined && index < end.index) yield missingLog(name, index, end.index);
+    if (index === undefined && !isPruned)
+      yield { name: snapshotFolder(name), count: 0, problem: `${snapshotFolder(name)}: no usable snapshot` };
+  }
+}
+
+function missingLog(generation: string, after: number, last: number): CheckResult {
+  const name = logFolder(generation);
+  return {
+    name,
+    count: 0,
+    problem: `${name}: entries between ${after + 1} and ${last} are missing or damaged`,
+  };
 }
 
 async function verifySnapshot(reader: ArchiveReader, snapshot: ArchivedSnapshot): Promise<CheckResult> {

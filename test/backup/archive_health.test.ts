@@ -7,6 +7,7 @@ import { healthOf } from '../../src/backup/archive_health.ts';
 import { backupMetrics, serveBackupMetrics } from '../../src/cli/backup/backup_metrics.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { listingOf } from './archive_lab.ts';
 
 const generation = generationOf(1, '7').name;
 const snapshot = snapshotName({ generation, index: 5, revision: 5, timeMs: 1_000_000, leaseTerm: 1 });
@@ -28,15 +29,22 @@ const STATUS: ArchiveStatus = {
   progress,
 };
 
+const STANDBY = { state: 'standby', progress: undefined, problem: '', damageCount: 0 } as const;
+
 const problems = (
   names: readonly string[],
   status: ArchiveStatus | undefined,
   nowMs = 2_010_000,
-): readonly string[] => healthOf(coverageOf(names), status, { nowMs, maxLagMs: 120_000 }).problems;
+): readonly string[] =>
+  healthOf(coverageOf(listingOf(names), { status }), status, { nowMs, maxLagMs: 120_000 }).problems;
 
 test('an archive is fine while its archiver is heard and has everything, however long nothing was written', () => {
   assert.equal(problems([snapshot, log], STATUS), []);
-  assert.is(healthOf(coverageOf([snapshot, log]), STATUS, { nowMs: 0, maxLagMs: 1 }).upToMs, 2_000_000);
+  assert.is(
+    healthOf(coverageOf(listingOf([snapshot, log]), { status: STATUS }), STATUS, { nowMs: 0, maxLagMs: 1 })
+      .upToMs,
+    2_000_000,
+  );
 });
 
 test('each thing that is wrong is said', () => {
@@ -58,26 +66,27 @@ test('each thing that is wrong is said', () => {
 });
 
 test('Prometheus is told how far behind the archive is, at an address of its own', async () => {
-  const text = backupMetrics({ state: 'archiving', progress: { ...progress, clusterIndex: 12 } }, 2_005_000);
+  const text = backupMetrics(
+    { ...STANDBY, state: 'archiving', progress: { ...progress, clusterIndex: 12 } },
+    2_005_000,
+  );
   assert.match(
     text,
     /^# HELP kvorum_backup_active .*\n# TYPE kvorum_backup_active gauge\nkvorum_backup_active 1\n/,
   );
   assert.match(text, /\nkvorum_backup_lag_seconds 5\n/);
   assert.match(text, /\nkvorum_backup_lag_entries 3\n/);
-  assert.not.match(backupMetrics({ state: 'standby', progress: undefined }, 0), /lag/);
-  const server = await serveBackupMetrics('127.0.0.1:0', { state: 'standby', progress: undefined });
+  assert.not.match(backupMetrics(STANDBY, 0), /lag/);
+  assert.match(
+    backupMetrics({ ...STANDBY, problem: 'no cluster', damageCount: 2 }, 0),
+    /\nkvorum_backup_failing 1\n.*\n# TYPE kvorum_backup_damage_total counter\nkvorum_backup_damage_total 2\n/,
+  );
+  const server = await serveBackupMetrics('127.0.0.1:0', STANDBY);
   const url = `http://127.0.0.1:${server.port}`;
   assert.match(await (await fetch(`${url}/metrics`)).text(), /kvorum_backup_active 0/);
   assert.is((await fetch(url)).status, 404);
-  assert.is(
-    await codeOf(serveBackupMetrics(`127.0.0.1:${server.port}`, { state: 'standby', progress: undefined })),
-    'UNAVAILABLE',
-  );
-  assert.is(
-    await codeOf(serveBackupMetrics('9090', { state: 'standby', progress: undefined })),
-    'INVALID_ARGUMENT',
-  );
+  assert.is(await codeOf(serveBackupMetrics(`127.0.0.1:${server.port}`, STANDBY)), 'UNAVAILABLE');
+  assert.is(await codeOf(serveBackupMetrics('9090', STANDBY)), 'INVALID_ARGUMENT');
   server.close();
 });
 

@@ -3,18 +3,28 @@
  * make the target unavailable or swap the source cluster.
  */
 
-import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
+import { ArchiveReader, readArchive } from '../../src/backup/archive/archive_reader.ts';
 import type { ArchiveObject, ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
+import type { RestorePoint } from '../../src/backup/archive/restore_plan.ts';
+import { healthOf } from '../../src/backup/archive_health.ts';
+import { readArchivedPast } from '../../src/backup/archived_past.ts';
 import { Archiver, type ArchiverOptions, type HeldLock } from '../../src/backup/archiver/archiver.ts';
 import type { LogSource } from '../../src/backup/archiver/log_source.ts';
+import { verifyArchive } from '../../src/backup/verify_archive.ts';
+import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
+import { scanPrefix } from '../../src/node/offline/past_entries.ts';
+import { openAtPointInTime } from '../../src/node/offline/past_store.ts';
 import type { Ports } from '../../src/ports.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeEntry } from '../../src/wire/commands/entry_codec.ts';
-import type { ClusterLab } from '../node/cluster_lab.ts';
+import { text } from '../bytes.ts';
+import { type ClusterLab, WAIT_MS } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { testPorts } from '../virtual_time.ts';
+import { until } from '../waiting.ts';
 
 const SPEEDUP = 20;
 
@@ -34,12 +44,18 @@ export function acceleratedPorts(hurry = SPEEDUP): Ports {
   };
 }
 
+/** Returns a listing of objects that were all written at time 0. */
+export const listingOf = (names: readonly string[]): ArchiveObject[] =>
+  names.map((name) => ({ name, sizeBytes: 1, modifiedMs: 0 }));
+
 export class MemoryTarget implements ArchiveTarget {
   readonly displayName = 'memory';
   readonly objects: Map<string, { readonly bytes: Uint8Array; readonly modifiedMs: number }>;
   /** While set, every operation fails with this error. */
   outageError: KvError | undefined;
   isConditional = true;
+  /** The prefixes that were listed, oldest first. */
+  readonly listings: string[] = [];
   /** Called before an object is written. */
   beforePut: (name: string) => void = () => undefined;
 
@@ -50,6 +66,7 @@ export class MemoryTarget implements ArchiveTarget {
 
   async *list(prefix: string): AsyncGenerator<ArchiveObject, void, undefined> {
     await this.#checkAvailable();
+    this.listings.push(prefix);
     for (const name of [...this.objects.keys()].sort()) {
       const found = this.objects.get(name);
       if (!name.startsWith(prefix) || found === undefined) continue;
@@ -88,6 +105,8 @@ export class LabSource implements LogSource {
   lab: ClusterLab;
   /** Overrides the cluster ID, which is the same for all test clusters. */
   clusterId: string | undefined;
+  /** Set to answer as release 0.2.0 does. */
+  hidesLineage = false;
   #turn = 0;
 
   constructor(lab: ClusterLab) {
@@ -102,7 +121,8 @@ export class LabSource implements LogSource {
     if (signal.aborted) stop();
     try {
       const page = await Promise.race([this.#service().archiveLog({ ...request, reader: 'lab' }), stopped]);
-      return { ...page, clusterId: this.clusterId ?? page.clusterId };
+      const lineage = this.hidesLineage ? undefined : page.lineage;
+      return { ...page, lineage, clusterId: this.clusterId ?? page.clusterId };
     } finally {
       signal.removeEventListener('abort', stop);
     }
@@ -171,4 +191,82 @@ export async function archivedPuts(target: ArchiveTarget): Promise<string[]> {
           if (command.type === 'write') keys.push(Buffer.from(command.operation.key.subarray(1)).toString());
         });
   return keys;
+}
+
+export const keyNames = (from: number, to: number): string[] =>
+  Array.from({ length: to - from }, (_, at) => `key/${from + at}`);
+
+export async function put(lab: ClusterLab, keys: readonly string[], value = 'v'): Promise<void> {
+  const { store } = await lab.leader();
+  for (const key of keys) await store.put(key, value);
+}
+
+/** Waits until the archive contains a base snapshot and all writes so far. */
+export async function waitForCatchUp(
+  lab: ClusterLab,
+  { archiver }: RunningArchiver,
+  target: MemoryTarget,
+): Promise<void> {
+  const { node } = await lab.leader();
+  await node.whenApplied(5_000);
+  const { appliedIndex } = node.service.status();
+  await until(() => (archiver.progress?.index ?? 0) >= appliedIndex, 'the archiver to catch up', WAIT_MS);
+  await until(
+    async () => {
+      const newest = (await new ArchiveReader(target).coverage()).stretches.at(-1);
+      const isCurrent = newest?.generation.name === archiver.progress?.generation;
+      return isCurrent && (newest?.to.index ?? 0) >= appliedIndex;
+    },
+    'a snapshot',
+    WAIT_MS,
+  );
+}
+
+export async function problemsOf(target: MemoryTarget, newestOnly = false): Promise<string[]> {
+  const problems: string[] = [];
+  for await (const { problem } of verifyArchive(new ArchiveReader(target), newestOnly))
+    if (problem !== undefined) problems.push(problem);
+  return problems;
+}
+
+const RESTORE_CONFIG = parseConfig({ storage: { memtableSizeBytes: 1024 * 1024 } });
+
+/** Restores the archive in memory, and returns the keys in order. */
+export async function restoreKeys(
+  target: ArchiveTarget,
+  moment: RestorePoint = {},
+): Promise<{ readonly keys: string[]; readonly notes: readonly string[] }> {
+  const { result: store, notes } = await readArchivedPast({ target, ports: testPorts }, moment, (past) =>
+    openAtPointInTime(
+      { disk: new MemoryDisk(), path: '/past/tree', ports: testPorts, config: RESTORE_CONFIG },
+      past,
+    ),
+  );
+  const keys: string[] = [];
+  for await (const { key } of scanPrefix(store, new Uint8Array(0))) keys.push(text(key)!);
+  await store.close();
+  return { keys, notes };
+}
+
+/** Returns the problems that `kvorum backup status` reports. */
+export async function statusProblems(target: ArchiveTarget): Promise<readonly string[]> {
+  const { coverage, status } = await readArchive(target);
+  return healthOf(coverage, status, { nowMs: testPorts.clock.wallMs(), maxLagMs: 120_000 }).problems;
+}
+
+/** Archives the cluster's present state and then one write for each key, each in a segment of its own. */
+export async function archiveOnce(
+  target: MemoryTarget,
+  source: LabSource,
+  keys: readonly string[] = [],
+): Promise<RunningArchiver> {
+  const running = startArchiver(target, source);
+  await until(() => running.archiver.progress !== undefined, 'a generation', WAIT_MS);
+  await waitForCatchUp(source.lab, running, target);
+  for (const key of keys) {
+    await put(source.lab, [key]);
+    await waitForCatchUp(source.lab, running, target);
+  }
+  await running.stop();
+  return running;
 }

@@ -7,51 +7,24 @@ import { readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
 import { encryptionKeyOf } from '../../src/backup/archive/encryption_key.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
-import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/errors.ts';
 import { ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
-import { archivedPuts, LabSource, MemoryTarget, type RunningArchiver, startArchiver } from './archive_lab.ts';
+import {
+  archivedPuts,
+  keyNames,
+  LabSource,
+  MemoryTarget,
+  problemsOf,
+  put,
+  startArchiver,
+  waitForCatchUp,
+} from './archive_lab.ts';
 
 useVirtualTime();
-
-const keyNames = (from: number, to: number): string[] =>
-  Array.from({ length: to - from }, (_, at) => `key/${from + at}`);
-
-async function put(lab: ClusterLab, keys: readonly string[], value = 'v'): Promise<void> {
-  const { store } = await lab.leader();
-  for (const key of keys) await store.put(key, value);
-}
-
-/** Waits until the archive contains a base snapshot and all writes so far. */
-async function waitForCatchUp(
-  lab: ClusterLab,
-  { archiver }: RunningArchiver,
-  target: MemoryTarget,
-): Promise<void> {
-  const { node } = await lab.leader();
-  await node.whenApplied(5_000);
-  const { appliedIndex } = node.service.status();
-  await until(() => (archiver.progress?.index ?? 0) >= appliedIndex, 'the archiver to catch up', WAIT_MS);
-  await until(
-    async () => {
-      const newest = (await new ArchiveReader(target).coverage()).stretches.at(-1);
-      return (newest?.to.index ?? 0) >= appliedIndex;
-    },
-    'a snapshot',
-    WAIT_MS,
-  );
-}
-
-async function problemsOf(target: MemoryTarget): Promise<string[]> {
-  const problems: string[] = [];
-  for await (const { problem } of verifyArchive(new ArchiveReader(target), false))
-    if (problem !== undefined) problems.push(problem);
-  return problems;
-}
 
 test('every write comes after the snapshot once and in order, through restarts of the archiver and changes of the leader', async () => {
   await withLab(3, async (lab) => {

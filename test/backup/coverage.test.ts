@@ -2,8 +2,10 @@
 import * as assert from 'uvu/assert';
 import { generationOf, segmentName, snapshotName } from '../../src/backup/archive/archive_format.ts';
 import { coverageOf } from '../../src/backup/archive/coverage.ts';
+import type { GenerationRecord } from '../../src/backup/archive/generation_record.ts';
 import { planRestore, type RestorePoint } from '../../src/backup/archive/restore_plan.ts';
 import { test } from '../suite.ts';
+import { listingOf } from './archive_lab.ts';
 
 /** Entry N has timestamp 100 * N and produces revision N. */
 const log = (first: number, last: number, number = 1): string =>
@@ -18,13 +20,19 @@ const snapshot = (index: number, number = 1): string =>
   });
 
 const stretches = (names: readonly string[]): string[] =>
-  coverageOf(names).stretches.map(
+  coverageOf(listingOf(names)).stretches.map(
     ({ generation, snapshots, segments, to }) =>
       `${generation.number}: ${snapshots.map(({ index }) => index)} then ${segments.map(({ first, last }) => `${first}-${last}`)} to ${to.index}`,
   );
 
 const plan = (names: readonly string[], moment: RestorePoint, confirmedMs = 0): string => {
-  const found = planRestore(coverageOf(names), moment, confirmedMs);
+  const record: GenerationRecord = {
+    beganMs: 0,
+    lineage: { terms: [{ term: 1, mark: 'aa', first: 1, last: 1 }] },
+    end: { index: 0, revision: 0, confirmedMs },
+  };
+  const records = new Map([1, 2].map((number) => [generationOf(number, '7').name, [record]]));
+  const found = planRestore(coverageOf(listingOf(names), { records }), moment);
   return `${found.snapshot.index} + ${found.segments.map(({ first, last }) => `${first}-${last}`)}`;
 };
 
@@ -41,7 +49,7 @@ test('a stretch begins with a snapshot and ends where the log breaks off', () =>
   ];
   assert.equal(stretches(names), ['1: 5,10 then 5-8,9-12 to 12', '1: 17 then 14-20 to 20']);
   assert.equal(
-    coverageOf(names).gaps.map(({ after, before }) => [after.index, before.index]),
+    coverageOf(listingOf(names)).gaps.map(({ after, before }) => [after.index, before.index]),
     [[12, 17]],
   );
   assert.equal(stretches([log(1, 9)]), [], 'a log without a snapshot restores nothing');
@@ -82,7 +90,7 @@ test('a moment that is not there is refused, with those that are', () => {
 test('after a restore a new generation begins, and the old one can still be asked for', () => {
   const names = [snapshot(5), log(6, 8), snapshot(3, 2), log(4, 7, 2)];
   assert.equal(stretches(names), ['1: 5 then 6-8 to 8', '2: 3 then 4-7 to 7']);
-  assert.equal(coverageOf(names).gaps, []);
+  assert.equal(coverageOf(listingOf(names)).gaps, []);
   assert.is(plan(names, { revision: 6 }), '3 + 4-7');
   assert.is(plan(names, { revision: 6, generation: generationOf(1, '7').name }), '5 + 6-8');
   assert.is(plan(names, { revision: 8 }), '5 + 6-8');

@@ -1,8 +1,8 @@
 /** Tests the tail of an archived log: which pages can extend it, and how small segments are merged. */
 import * as assert from 'uvu/assert';
-import { generationOf, segmentName } from '../../src/backup/archive/archive_format.ts';
-import { ArchivedLog } from '../../src/backup/archiver/archived_log.ts';
-import { findPosition } from '../../src/backup/archiver/find_position.ts';
+import { generationOf } from '../../src/backup/archive/archive_format.ts';
+import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
+import { mergeSegments, writeSegment } from '../../src/backup/archiver/archived_log.ts';
 import { LogTail } from '../../src/backup/archiver/log_tail.ts';
 import { type SizedSegment, segmentsToMerge } from '../../src/backup/archiver/merge_plan.ts';
 import type { Entry } from '../../src/raft/types.ts';
@@ -86,10 +86,10 @@ test('segments of one size are merged once there are many, and large ones stay',
   assert.is(segmentsToMerge(broken), undefined, 'not over a gap');
 });
 
-test('a merged segment holds the same entries, and an archiver that is started again goes on after it', async () => {
+test('a merged segment holds the same entries and is not merged again', async () => {
   const target = new MemoryTarget();
-  const log = new ArchivedLog(target, SEAL_OPTIONS);
-  await log.load(generation);
+  const options = { target, seal: SEAL_OPTIONS, leaseTerm: 5 };
+  const segments: SizedSegment[] = [];
   for (let index = 1; index <= 17; index++) {
     const segment = {
       generation,
@@ -100,22 +100,26 @@ test('a merged segment holds the same entries, and an archiver that is started a
       toMs: index,
       leaseTerm: 1,
     };
-    await log.write(segment, { previousTerm: index === 1 ? 0 : 2, entries: [command(index, 2, index)] });
+    const content = { previousTerm: index === 1 ? 0 : 2, entries: [command(index, 2, index)] };
+    segments.push({ segment, sizeBytes: await writeSegment(options, segment, content) });
   }
-  assert.ok(await log.merge(5));
-  assert.not(await log.merge(5));
+  const after = (await mergeSegments(options, segments))!;
   const merged = { generation, first: 1, last: 16, revision: 16, fromMs: 1, toMs: 16, leaseTerm: 5 };
-  assert.ok(target.objects.has(segmentName(merged)));
-  const found = await findPosition(target, undefined);
-  assert.equal(found?.position, { generation, clusterId: '7', index: 17, term: 2, revision: 17, timeMs: 17 });
-  assert.is(found?.snapshot, undefined, 'a snapshot is due');
-  const again = new ArchivedLog(target, SEAL_OPTIONS);
-  await again.load(generation);
-  assert.not(await again.merge(6), 'what was merged is not merged again');
+  assert.equal(
+    after.map(({ segment }) => segment),
+    [merged, segments[16]!.segment],
+  );
+  assert.is(await mergeSegments(options, after), undefined);
+  const { entries } = await new ArchiveReader(target).segment(merged);
+  assert.equal(
+    entries.map(({ data }) => [...data]),
+    segments.slice(0, 16).map(({ segment: { first } }) => [...command(first, 2, first).data]),
+  );
 });
 
 test('a segment with more entries than a call takes arguments is merged', async () => {
-  const log = new ArchivedLog(new MemoryTarget(), { ...SEAL_OPTIONS, compress: true });
+  const options = { target: new MemoryTarget(), seal: { ...SEAL_OPTIONS, compress: true }, leaseTerm: 1 };
+  const segments: SizedSegment[] = [];
   let first = 1;
   for (const count of [200_000, ...Array<number>(15).fill(1)]) {
     const entries = Array.from({ length: count }, (_, at) => noop(first + at, 3));
@@ -128,10 +132,10 @@ test('a segment with more entries than a call takes arguments is merged', async 
       toMs: 1,
       leaseTerm: 1,
     };
-    await log.write(segment, { previousTerm: 3, entries });
+    segments.push({ segment, sizeBytes: await writeSegment(options, segment, { previousTerm: 3, entries }) });
     first += count;
   }
-  assert.ok(await log.merge(1));
+  assert.is((await mergeSegments(options, segments))?.length, 1);
 });
 
 test.run();

@@ -11,7 +11,7 @@ import {
   snapshotName,
 } from '../../src/backup/archive/archive_format.ts';
 import type { ArchiveObject } from '../../src/backup/archive/archive_target.ts';
-import { coverageOf } from '../../src/backup/archive/coverage.ts';
+import { type Coverage, coverageOf } from '../../src/backup/archive/coverage.ts';
 import { planRestore } from '../../src/backup/archive/restore_plan.ts';
 import { removableObjects } from '../../src/backup/archiver/retention.ts';
 import { KvError } from '../../src/errors.ts';
@@ -41,14 +41,15 @@ function buildArchive(steps: readonly Step[]): ArchiveObject[] {
   const objects: ArchiveObject[] = [];
   let number = 1;
   let index = 1;
+  let loggedMs = 0;
   let unmerged: number | undefined;
   const add = (name: string, atMs: number): void => {
     objects.push({ name, sizeBytes: 1, modifiedMs: atMs });
   };
   const generation = (): string => generationOf(number, '7').name;
-  const segment = (first: number, last: number, nowMs: number): string => {
+  const segment = (first: number, last: number, nowMs: number, leaseTerm = 1): string => {
     const [fromMs, toMs] = [nowMs - (last - first + 1) * (HOUR / 3), nowMs];
-    return segmentName({ generation: generation(), first, last, revision: last, fromMs, toMs, leaseTerm: 1 });
+    return segmentName({ generation: generation(), first, last, revision: last, fromMs, toMs, leaseTerm });
   };
   const snapshot = (nowMs: number): void => {
     const place = {
@@ -66,9 +67,10 @@ function buildArchive(steps: readonly Step[]): ArchiveObject[] {
     if (one === 'log') {
       add(segment(index, index + 2, nowMs), nowMs);
       unmerged ??= index;
+      loggedMs = nowMs;
       index += 3;
     } else if (one === 'merge' && unmerged !== undefined) {
-      add(segment(unmerged, index - 1, nowMs), nowMs);
+      add(segment(unmerged, index - 1, loggedMs, 2), nowMs);
       unmerged = undefined;
     } else if (one === 'snapshot') snapshot(nowMs);
     else if (one === 'gap') {
@@ -86,10 +88,11 @@ function buildArchive(steps: readonly Step[]): ArchiveObject[] {
 }
 
 /** Describes the outcome of a restore to `timeMs`: the last entry restored, or the rejection. */
-function restoreOutcome(objects: readonly ArchiveObject[], timeMs: number | undefined): string {
+function restoreOutcome(coverage: Coverage, timeMs: number | undefined, number: number): string {
   try {
-    const { generation, snapshot, segments } = planRestore(coverageOf(objects.map(({ name }) => name)), {
+    const { generation, snapshot, segments } = planRestore(coverage, {
       timeMs,
+      generation: String(number),
     });
     let state = snapshot.index;
     for (const { first, last, toMs } of segments) {
@@ -120,13 +123,17 @@ test('every moment that status promises can be restored after any number of prun
       const keepMs = keepHours * HOUR;
       const removed = removableObjects(before, { keepMs, nowMs });
       const after = without(before, removed);
-      assert.is(restoreOutcome(after, undefined), restoreOutcome(before, undefined));
-      for (let timeMs = nowMs - keepMs; timeMs <= nowMs; timeMs += HOUR / 2)
-        assert.is(
-          restoreOutcome(after, timeMs),
-          restoreOutcome(before, timeMs),
-          new Date(timeMs).toISOString(),
-        );
+      const [was, is] = [coverageOf(before), coverageOf(after)];
+      for (const { number, beganMs, end } of was.generations) {
+        assert.is(restoreOutcome(is, undefined, number), restoreOutcome(was, undefined, number));
+        for (let timeMs = nowMs - keepMs; timeMs <= nowMs; timeMs += HOUR / 2)
+          if (beganMs - HOUR <= timeMs && timeMs <= end.timeMs + HOUR)
+            assert.is(
+              restoreOutcome(is, timeMs, number),
+              restoreOutcome(was, timeMs, number),
+              new Date(timeMs).toISOString(),
+            );
+      }
       assert.equal(removableObjects(after, { keepMs, nowMs }), [], 'once is enough');
       const names = new Set(after.map(({ name }) => name));
       for (const name of names) {

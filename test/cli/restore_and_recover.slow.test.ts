@@ -102,9 +102,11 @@ test('keys come back into the running cluster from its history and from an archi
     assert.equal([restored.restored, restored.changes.missing], [1, 1]);
     assert.is(text(await store.get('app/a')), '1');
     assert.match(
-      await run(...into, '--yes', '--exact', '--from', `${data}/archive`),
+      await run(...into, '--yes', '--exact', '--from', `${data}/archive`, '--generation', '1'),
       'keys restored: 1, deleted: 0',
     );
+    const absent = await failureOf(run(...into, '--from', `${data}/archive`, '--generation', '2'));
+    assert.match(absent.message, 'add --generation 1');
     assert.is(text(await store.get('app/b')), '2');
     assert.equal(JSON.parse(await run('--json', ...into, '--yes')).changes.same, 2, 'nothing is left to do');
     await store.close();
@@ -140,6 +142,8 @@ test('options that do not go together are refused with what is missing', async (
     ['restore --into-cluster --prefix app/', '--at or --revision'],
     ['restore a.snap --into-cluster', 'no snapshot file'],
     ['restore --into-cluster --prefix app/ --at now --data c', '--data'],
+    ['restore a.snap --generation 1 --data c', 'goes with --from'],
+    ['restore a.snap --data ~/c', 'unexpanded'],
     ['recover a b', '--compare'],
     ['recover --compare /none /nothing', 'none of the directories'],
   ];

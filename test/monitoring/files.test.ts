@@ -36,6 +36,8 @@ interface Rule {
 const ARCHIVER_METRICS = backupMetrics(
   {
     state: 'archiving',
+    problem: '',
+    damageCount: 0,
     progress: {
       generation: '',
       revision: 1,

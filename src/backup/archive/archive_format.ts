@@ -4,6 +4,8 @@
  *
  *     generations/G/log/FIRST-LAST.rREVISION.tFROM-TO.eTERM.log
  *     generations/G/snapshots/INDEX.rREVISION.tTIME.eTERM.snapshot
+ *     generations/G/history.N.json
+ *     NAME.mMODIFIED.damaged
  *     parts/G/INDEX.eTERM/NNNNNN.part
  *     readers/G.INDEX.ID
  *     leases/TERM.json
@@ -11,7 +13,8 @@
  * G is NNNNNNNN-CCCCCCCCCCCCCCCC: a counter from 1 and the cluster id in hexadecimal. A generation is one
  * history of one cluster, so log indexes are unique within it. A reader marker shows that a restore is using
  * the snapshot at INDEX (reading_mark.ts). TERM is the term of the archive lease (archive_lease.ts) under
- * which the object was written.
+ * which the object was written. A damage marker says that the segment or snapshot NAME with the modification
+ * time MODIFIED is unusable, so it lapses when that object is written again.
  *
  * Invariants:
  * - Names contain only [0-9a-z/_.-], so object stores and request signatures need no escaping.
@@ -89,6 +92,18 @@ export const logFolder = (generation: string): string => `${GENERATIONS}${genera
 export const snapshotFolder = (generation: string): string => `${GENERATIONS}${generation}/snapshots/`;
 export const partsFolder = (generation: string): string => `${PARTS}${generation}/`;
 
+/** Returns the names of both copies of a generation's record (generation_record.ts). */
+export const recordNames = (generation: string): string[] =>
+  [1, 2].map((copy) => `${GENERATIONS}${generation}/history.${copy}.json`);
+
+/** Returns the generation whose folder contains the object, or undefined if there is none. */
+export const generationOfName = (name: string): Generation | undefined =>
+  name.startsWith(GENERATIONS) ? parseGeneration(name.split('/')[1]!) : undefined;
+
+export const damageMarkerName = (object: { readonly name: string; readonly modifiedMs: number }): string =>
+  `${object.name}.m${object.modifiedMs}.damaged`;
+export const isDamageMarker = (name: string): boolean => /^generations\/.*\.m\d+\.damaged$/.test(name);
+
 export function segmentName(segment: LogSegment): string {
   const { generation, first, last, revision, fromMs, toMs, leaseTerm } = segment;
   const indexes = `${padded(first, INDEX_DIGITS)}-${padded(last, INDEX_DIGITS)}`;
@@ -162,4 +177,17 @@ export function parseLeaseTerm(name: string): number | undefined {
 
 export function damagedObject(name: string, problem: string): KvError {
   return new KvError('CORRUPT', `${name}: ${problem}`, { details: { file: name, problem } });
+}
+
+/** Returns true if an error says that an object is damaged or missing, as opposed to unreachable. */
+export const isDamage = (error: unknown): error is KvError =>
+  error instanceof KvError && (error.code === 'CORRUPT' || damagedName(error) !== undefined);
+
+/** Returns the name of the damaged or missing object that caused an error, if the error names one. */
+export function damagedName(error: unknown): string | undefined {
+  if (!(error instanceof KvError) || !['CORRUPT', 'NOT_FOUND'].includes(error.code)) return undefined;
+  const file = error.details?.['file'];
+  return typeof file === 'string' && (file.startsWith(GENERATIONS) || file.startsWith(PARTS))
+    ? file
+    : undefined;
 }

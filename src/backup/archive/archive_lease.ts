@@ -13,6 +13,7 @@ import { KvError } from '../../errors.ts';
 import type { Clock } from '../../ports.ts';
 import { LEASES, leaseName, parseLeaseTerm } from './archive_format.ts';
 import type { ArchiveTarget } from './archive_target.ts';
+import { encodeChecked, readChecked } from './checked_json.ts';
 
 /** How many of the most recent lease objects are retained. */
 const RETAINED_TERMS = 3;
@@ -45,22 +46,27 @@ const leaseSchema = z.object({
   /** True if the holder shut down cleanly. */
   released: z.boolean(),
   progress: progressSchema.optional(),
+  /** The last object that an archiver found gone or damaged, and when, on its clock. */
+  damage: z.object({ problem: z.string(), atMs: nonNegativeInt }).optional(),
 });
 
 export type ArchiveProgress = Readonly<z.infer<typeof progressSchema>>;
-export type ArchiveStatus = Readonly<z.infer<typeof leaseSchema>>;
+export type ArchiveStatus = Readonly<z.infer<typeof leaseSchema>> & {
+  /** True if the lease is unreadable. It then counts as held, and the progress is that of an earlier term. */
+  readonly isDamaged?: boolean;
+};
 
-/**
- * Returns the status that the latest lease holder last wrote, or undefined if no archiver has ever run here.
- * @throws KvError CORRUPT
- */
+/** Returns the status that the latest lease holder last wrote, or undefined if there is no lease. */
 export async function readArchiveStatus(target: ArchiveTarget): Promise<ArchiveStatus | undefined> {
-  const terms = await leaseTerms(target);
-  for (const term of terms.reverse()) {
-    const bytes = await target.get(leaseName(term));
-    if (bytes !== undefined) return parseLease(term, bytes);
+  let damaged: ArchiveStatus | undefined;
+  for (const term of (await leaseTerms(target)).reverse()) {
+    const lease = await readChecked(target, leaseName(term), leaseSchema);
+    if (lease === 'missing') continue;
+    if (lease !== 'damaged' && lease.term === term)
+      return damaged ? { ...damaged, progress: lease.progress } : lease;
+    damaged ??= { term, id: '', holder: 'unknown', ttlMs: 0, renewedMs: 0, released: false, isDamaged: true };
   }
-  return undefined;
+  return damaged;
 }
 
 async function leaseTerms(target: ArchiveTarget): Promise<number[]> {
@@ -72,20 +78,13 @@ async function leaseTerms(target: ArchiveTarget): Promise<number[]> {
   return terms.sort((one, other) => one - other);
 }
 
-function parseLease(term: number, bytes: Uint8Array): ArchiveStatus {
-  try {
-    return leaseSchema.parse(JSON.parse(Buffer.from(bytes).toString()));
-  } catch (cause) {
-    throw new KvError('CORRUPT', `${leaseName(term)} is damaged; delete it`, { cause });
-  }
-}
-
 export interface ArchiveLeaseOptions {
   readonly target: ArchiveTarget;
   readonly clock: Clock;
   readonly id: string;
   readonly holder: string;
   readonly ttlMs: number;
+  readonly onDamage: (problem: string) => void;
 }
 
 export class ArchiveLease {
@@ -93,6 +92,9 @@ export class ArchiveLease {
   /** The other holder's lease as last read, and when this content was first seen. */
   #observedLease: { readonly text: string; readonly sinceMs: number } | undefined;
   #term = 0;
+  /** Kept until there is newer progress, because it proves how far the archive once reached. */
+  #progress: ArchiveProgress | undefined;
+  #damage: ArchiveStatus['damage'];
 
   constructor(options: ArchiveLeaseOptions) {
     this.#options = options;
@@ -101,6 +103,11 @@ export class ArchiveLease {
   /** This archiver's lease term, or 0 while it does not hold the lease. */
   get term(): number {
     return this.#term;
+  }
+
+  /** Publishes a finding with the next renewal. */
+  noteDamage(problem: string): void {
+    this.#damage = { problem, atMs: this.#options.clock.wallMs() };
   }
 
   /**
@@ -117,6 +124,8 @@ export class ArchiveLease {
       if (nowMs - this.#observedLease.sinceMs < Math.max(ttlMs, newest.ttlMs)) return newest;
     }
     const term = (newest?.term ?? 0) + 1;
+    this.#progress = undefined;
+    this.#damage = newest?.damage ?? this.#damage;
     const acquired = await target.putIfAbsent(leaseName(term), this.#encode(term, false, newest?.progress));
     // Another archiver won the race. The next call examines its lease.
     if (!acquired) {
@@ -124,6 +133,7 @@ export class ArchiveLease {
       if (other !== undefined) return other;
       throw new KvError('UNAVAILABLE', 'the lease of the archive is changing hands');
     }
+    if (newest?.isDamaged === true) this.#options.onDamage(`${leaseName(newest.term)} is damaged`);
     this.#term = term;
     this.#observedLease = undefined;
     return undefined;
@@ -134,13 +144,15 @@ export class ArchiveLease {
    * REQUIRES: the lease is held.
    */
   async renew(progress: ArchiveProgress | undefined): Promise<boolean> {
-    const { target } = this.#options;
+    const { target, id, onDamage } = this.#options;
+    const held = this.#term;
     const terms = await leaseTerms(target);
-    if ((terms.at(-1) ?? 0) > this.#term) {
-      this.#term = 0;
-      return false;
-    }
-    await target.put(leaseName(this.#term), this.#encode(this.#term, false, progress));
+    const own = await readChecked(target, leaseName(held), leaseSchema);
+    // After the object was deleted, another archiver may have acquired the same term.
+    if ((terms.at(-1) ?? 0) > held || (typeof own !== 'string' && own.id !== id)) this.#term = 0;
+    if (this.#term !== held) return false;
+    if (typeof own === 'string') onDamage(`${leaseName(held)} is ${own}`);
+    await target.put(leaseName(held), this.#encode(held, false, progress));
     for (const term of terms) if (term + RETAINED_TERMS <= this.#term) await target.delete(leaseName(term));
     return true;
   }
@@ -155,7 +167,8 @@ export class ArchiveLease {
 
   #encode(term: number, released: boolean, progress: ArchiveProgress | undefined): Uint8Array {
     const { id, holder, ttlMs, clock } = this.#options;
-    const lease: ArchiveStatus = { term, id, holder, ttlMs, renewedMs: clock.wallMs(), released, progress };
-    return Buffer.from(`${JSON.stringify(lease)}\n`);
+    this.#progress = progress ?? this.#progress;
+    const lease: ArchiveStatus = { term, id, holder, ttlMs, renewedMs: clock.wallMs(), released };
+    return encodeChecked({ ...lease, progress: this.#progress, damage: this.#damage });
   }
 }

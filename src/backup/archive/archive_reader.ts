@@ -18,14 +18,16 @@ import {
   type ArchivedSnapshot,
   damagedObject,
   GENERATIONS,
+  generationOfName,
   type LogSegment,
   segmentName,
   snapshotName,
 } from './archive_format.ts';
-import { readArchiveStatus } from './archive_lease.ts';
-import type { ArchiveTarget } from './archive_target.ts';
+import { type ArchiveStatus, readArchiveStatus } from './archive_lease.ts';
+import type { ArchiveObject, ArchiveTarget } from './archive_target.ts';
 import { type Coverage, coverageOf } from './coverage.ts';
 import type { EncryptionKey } from './encryption_key.ts';
+import { type GenerationRecord, readRecords } from './generation_record.ts';
 import { planRestore, type RestorePlan, type RestorePoint } from './restore_plan.ts';
 import { KIND_LOG, KIND_PART, KIND_SNAPSHOT, type ObjectKind, openObject } from './sealed_object.ts';
 import { decodeSegment, type SegmentContent } from './segment_codec.ts';
@@ -33,6 +35,26 @@ import { decodeParts, type SnapshotParts } from './snapshot_parts.ts';
 
 /** How many objects are prefetched. */
 const PREFETCH_OBJECTS = 4;
+
+/** What can be known about an archive without its key. */
+export interface ListedArchive {
+  readonly objects: readonly ArchiveObject[];
+  readonly status: ArchiveStatus | undefined;
+  /** The readable copies of each generation's record. */
+  readonly records: ReadonlyMap<string, readonly GenerationRecord[]>;
+  readonly coverage: Coverage;
+}
+
+/** @param prefix The default leaves out the snapshot parts, which are far more numerous. */
+export async function readArchive(target: ArchiveTarget, prefix = GENERATIONS): Promise<ListedArchive> {
+  // The lease is read first, so that the listing contains everything that it reports.
+  const status = await readArchiveStatus(target);
+  const objects = await listObjects(target, prefix);
+  const records = new Map<string, GenerationRecord[]>();
+  for (const generation of new Set(objects.flatMap(({ name }) => generationOfName(name)?.name ?? [])))
+    records.set(generation, await readRecords(target, generation));
+  return { objects, status, records, coverage: coverageOf(objects, { status, records }) };
+}
 
 export class ArchiveReader {
   readonly #target: ArchiveTarget;
@@ -44,15 +66,12 @@ export class ArchiveReader {
   }
 
   async coverage(): Promise<Coverage> {
-    return coverageOf(await archivedNames(this.#target));
+    return (await readArchive(this.#target)).coverage;
   }
 
-  /**
-   * @throws KvError NOT_FOUND if the archive does not cover `moment`. The message lists the covered ranges.
-   */
+  /** @throws KvError as `planRestore` */
   async plan(moment: RestorePoint = {}): Promise<RestorePlan> {
-    const [coverage, status] = await Promise.all([this.coverage(), readArchiveStatus(this.#target)]);
-    return planRestore(coverage, moment, status?.progress?.confirmedMs);
+    return planRestore(await this.coverage(), moment);
   }
 
   /**
@@ -129,11 +148,10 @@ export function entryTimeMs(entry: Entry): number {
   return entry.kind === 0 ? new EntryReader(entry.data).timeMs : 0;
 }
 
-/** Lists all log segments and snapshots, but not the far more numerous snapshot parts. */
-export async function archivedNames(target: ArchiveTarget): Promise<string[]> {
-  const names: string[] = [];
-  for await (const { name } of target.list(GENERATIONS)) names.push(name);
-  return names;
+export async function listObjects(target: ArchiveTarget, prefix: string): Promise<ArchiveObject[]> {
+  const objects: ArchiveObject[] = [];
+  for await (const object of target.list(prefix)) objects.push(object);
+  return objects;
 }
 
 /** Prefetches a few items concurrently and yields the results in order. */

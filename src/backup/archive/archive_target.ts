@@ -6,7 +6,7 @@
  * - Objects are written atomically and are durable when `put` resolves.
  * - Implementations retry transient failures.
  * - Calls reject with a KvError that names the object: UNAVAILABLE or TIMEOUT (both retryable), NO_SPACE,
- *   PERMISSION_DENIED, INVALID_ARGUMENT or CANCELLED.
+ *   PERMISSION_DENIED, INVALID_ARGUMENT, CANCELLED, or CORRUPT if the disk cannot read it.
  */
 export interface ArchiveObject {
   readonly name: string;

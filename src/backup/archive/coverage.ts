@@ -4,17 +4,26 @@
  * A range consists of a snapshot and the contiguous log after it. Any point from the snapshot to the end of
  * that log can be restored.
  *
- * Invariant: the result never depends on object contents. Log segments may overlap, because a merged segment
- * coexists with its inputs for a while.
+ * Invariants:
+ * - The result never depends on the contents of segments and snapshots. Segments may overlap, because a
+ *   merged segment coexists with its inputs for a while.
+ * - A generation covers no time before it began, however old the last write in its first snapshot is.
+ * - An unusable object covers nothing, but still shows how far its generation reached.
  */
+import { EMPTY_LINEAGE, type Lineage } from '../../wire/messages/lineage.ts';
 import {
   type ArchivedSnapshot,
+  damageMarkerName,
   type Generation,
+  generationOfName,
   type LogSegment,
   parseGeneration,
   parseSegment,
   parseSnapshot,
 } from './archive_format.ts';
+import type { ArchiveStatus } from './archive_lease.ts';
+import type { ArchiveObject } from './archive_target.ts';
+import type { GenerationRecord } from './generation_record.ts';
 
 /** The state of the store after applying log entry `index`. */
 export interface ArchivePoint {
@@ -30,7 +39,27 @@ export interface RestorableRange {
   readonly snapshots: readonly ArchivedSnapshot[];
   /** The fewest segments that cover every entry after the first snapshot. They may overlap. */
   readonly segments: readonly LogSegment[];
+  /** The last entry. */
   readonly to: ArchivePoint;
+  /** The restorable times. An idle store can be restored to a time after its last entry. */
+  readonly fromMs: number;
+  readonly untilMs: number;
+}
+
+export interface ArchivedGeneration extends Generation {
+  readonly lineage: Lineage;
+  readonly beganMs: number;
+  /** The lowest revision in any name, or infinity. */
+  readonly firstRevision: number;
+  /** The furthest point in any name, with the time of the last write. */
+  readonly lastObject: ArchivePoint;
+  /** The furthest point that was ever archived. It lies after the last range if objects are lost. */
+  readonly end: ArchivePoint;
+  readonly ranges: readonly RestorableRange[];
+  /** All usable segments, sorted by `first`. */
+  readonly segments: readonly LogSegment[];
+  /** True if only the record is left of a generation that has ended. */
+  readonly isPruned: boolean;
 }
 
 /** An unrestorable interval between two restorable ranges of one generation. */
@@ -44,37 +73,109 @@ export interface Coverage {
   /** Sorted by generation, then by index. */
   readonly stretches: readonly RestorableRange[];
   readonly gaps: readonly Gap[];
+  /** Oldest first. */
+  readonly generations: readonly ArchivedGeneration[];
+  /** The segments and snapshots that are left out as unusable. */
+  readonly damaged: readonly string[];
 }
 
-/** @param names The names of all objects under `generations/`. Other names are ignored. */
-export function coverageOf(names: Iterable<string>): Coverage {
-  const segments = new Map<string, LogSegment[]>();
-  const snapshots = new Map<string, ArchivedSnapshot[]>();
-  for (const name of names) {
-    const segment = parseSegment(name);
-    if (segment !== undefined) addTo(segments, segment);
-    const snapshot = segment === undefined ? parseSnapshot(name) : undefined;
-    if (snapshot !== undefined) addTo(snapshots, snapshot);
-  }
-  const generations = [...snapshots.keys()].flatMap((name) => parseGeneration(name) ?? []);
-  generations.sort((one, other) => one.number - other.number || (one.name < other.name ? -1 : 1));
-  const stretches: RestorableRange[] = [];
-  const gaps: Gap[] = [];
-  for (const generation of generations) {
-    const found = restorableRanges(
-      generation,
-      snapshots.get(generation.name)!,
-      segments.get(generation.name) ?? [],
-    );
-    for (const [at, stretch] of found.entries()) {
-      const previous = found[at - 1];
-      if (previous !== undefined)
-        gaps.push({ generation, after: previous.to, before: pointOf(stretch.snapshots[0]!) });
-    }
-    for (const range of found) stretches.push(range);
-  }
-  return { stretches, gaps };
+export interface Evidence {
+  readonly status?: ArchiveStatus | undefined;
+  readonly records?: ReadonlyMap<string, readonly GenerationRecord[]>;
+  /** Names of objects to leave out, besides those with a damage marker. */
+  readonly unusable?: ReadonlySet<string>;
 }
+
+/** @param objects Objects outside `generations/` are ignored. */
+export function coverageOf(objects: readonly ArchiveObject[], evidence: Evidence = {}): Coverage {
+  const names = new Set(objects.map(({ name }) => name));
+  const damaged = new Set(evidence.unusable);
+  const folders = new Map<string, ArchiveObject[]>();
+  const leased = parseGeneration(evidence.status?.progress?.generation ?? '');
+  if (leased !== undefined) folders.set(leased.name, []);
+  for (const object of objects) {
+    const folder = generationOfName(object.name)?.name;
+    if (folder === undefined) continue;
+    if (!folders.has(folder)) folders.set(folder, []);
+    folders.get(folder)!.push(object);
+    if (names.has(damageMarkerName(object))) damaged.add(object.name);
+  }
+  const generations: ArchivedGeneration[] = [];
+  for (const name of [...folders.keys()].sort())
+    generations.push(examine(parseGeneration(name)!, folders.get(name)!, damaged, evidence, generations));
+  const gaps = generations.flatMap(({ ranges }) =>
+    ranges.slice(1).map(({ generation, snapshots }, at) => ({
+      generation,
+      after: ranges[at]!.to,
+      before: pointOf(snapshots[0]!),
+    })),
+  );
+  return { stretches: generations.flatMap(({ ranges }) => ranges), gaps, generations, damaged: [...damaged] };
+}
+
+function examine(
+  generation: Generation,
+  objects: readonly ArchiveObject[],
+  damaged: ReadonlySet<string>,
+  { status, records }: Evidence,
+  earlier: readonly ArchivedGeneration[],
+): ArchivedGeneration {
+  const snapshots: ArchivedSnapshot[] = [];
+  const segments: LogSegment[] = [];
+  const points: ArchivePoint[] = [];
+  for (const { name } of objects) {
+    const segment = parseSegment(name);
+    const snapshot = parseSnapshot(name);
+    if (segment !== undefined)
+      points.push({ index: segment.last, revision: segment.revision, timeMs: segment.toMs });
+    if (snapshot !== undefined) points.push(pointOf(snapshot));
+    if (damaged.has(name)) continue;
+    if (segment !== undefined) segments.push(segment);
+    if (snapshot !== undefined) snapshots.push(snapshot);
+  }
+  const record = records?.get(generation.name)?.[0];
+  const lineage = record?.lineage ?? EMPTY_LINEAGE;
+  const progress = status?.progress?.generation === generation.name ? status.progress : undefined;
+  const reports = [record?.end, progress].flatMap((end) => (end ? { ...end, timeMs: end.confirmedMs } : []));
+  // A write counts as this history's own unless it may be inherited from another.
+  const mayInherit = record !== undefined && (generation.number > 1 || lineage.parent !== undefined);
+  const inheritedMs = furthest(earlier.map(({ lastObject }) => lastObject)).timeMs;
+  const ownTimes = mayInherit
+    ? []
+    : points.map(({ timeMs }) => timeMs).filter((timeMs) => timeMs > inheritedMs);
+  const seenMs = record?.beganMs ?? lowest(objects.map(({ modifiedMs }) => modifiedMs));
+  const firstMs = Math.min(seenMs, lowest(ownTimes));
+  const beganMs = Number.isFinite(firstMs) ? firstMs : furthest(reports).timeMs;
+  const end = furthest([...points, ...reports, { index: 0, revision: 0, timeMs: beganMs }]);
+  const ranges = restorableRanges(snapshots, segments).map((range) => {
+    const fromMs = Math.max(range.snapshots[0]!.timeMs, beganMs);
+    return {
+      ...range,
+      generation,
+      fromMs,
+      untilMs: range.to.index >= end.index ? end.timeMs : range.to.timeMs,
+    };
+  });
+  return {
+    ...{ ...generation, lineage, beganMs, end, ranges, segments, lastObject: furthest(points) },
+    firstRevision: lowest(points.map(({ revision }) => revision).filter((revision) => revision > 0)),
+    isPruned:
+      points.length === 0 && progress === undefined && (record === undefined || record.end !== undefined),
+  };
+}
+
+const lowest = (values: readonly number[]): number =>
+  values.reduce((least, value) => Math.min(least, value), Number.POSITIVE_INFINITY);
+
+const furthest = (points: readonly ArchivePoint[]): ArchivePoint =>
+  points.reduce(
+    (end, { index, revision, timeMs }) => ({
+      index: Math.max(end.index, index),
+      revision: Math.max(end.revision, revision),
+      timeMs: Math.max(end.timeMs, timeMs),
+    }),
+    { index: 0, revision: 0, timeMs: 0 },
+  );
 
 export const pointOf = ({ index, revision, timeMs }: ArchivedSnapshot): ArchivePoint => ({
   index,
@@ -102,21 +203,19 @@ export function contiguousSegments(segments: readonly LogSegment[], index: numbe
   return chosen;
 }
 
-function restorableRanges(
-  generation: Generation,
-  snapshots: ArchivedSnapshot[],
-  segments: LogSegment[],
-): RestorableRange[] {
-  snapshots.sort((one, other) => one.index - other.index);
+type Stretch = Pick<RestorableRange, 'snapshots' | 'segments' | 'to'>;
+
+function restorableRanges(snapshots: ArchivedSnapshot[], segments: LogSegment[]): Stretch[] {
+  snapshots.sort((one, other) => one.index - other.index || one.leaseTerm - other.leaseTerm);
   segments.sort((one, other) => one.first - other.first);
-  const stretches: RestorableRange[] = [];
+  const stretches: Stretch[] = [];
   for (let at = 0; at < snapshots.length; ) {
     const start = snapshots[at]!;
     const log = contiguousSegments(segments, start.index);
     const lastIndex = log.at(-1)?.last ?? start.index;
     const within: ArchivedSnapshot[] = [];
     while (at < snapshots.length && snapshots[at]!.index <= lastIndex) within.push(snapshots[at++]!);
-    stretches.push({ generation, snapshots: within, segments: log, to: endOf(within, log) });
+    stretches.push({ snapshots: within, segments: log, to: endOf(within, log) });
   }
   return stretches;
 }
@@ -130,10 +229,4 @@ function endOf(snapshots: readonly ArchivedSnapshot[], log: readonly LogSegment[
     revision,
     timeMs: Math.max(newest.timeMs, last?.toMs ?? 0),
   };
-}
-
-function addTo<T extends { readonly generation: string }>(lists: Map<string, T[]>, item: T): void {
-  const list = lists.get(item.generation);
-  if (list === undefined) lists.set(item.generation, [item]);
-  else list.push(item);
 }

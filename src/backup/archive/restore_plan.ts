@@ -1,25 +1,30 @@
 /**
  * Selects the snapshot and log segments for a point-in-time restore. Does no I/O.
  *
- * Invariant: a restore never yields an older or newer state than requested. A point that cannot be restored
- * exactly is rejected with a list of the restorable ranges.
+ * Invariants:
+ * - A restore never yields an older or newer state than requested. A point that cannot be restored exactly is
+ *   rejected with a list of the restorable ranges. So is the latest state, if the archive has lost its end.
+ * - The plan never chooses between unrelated histories, and a gap in one generation is never filled from
+ *   another.
  */
 import { KvError } from '../../errors.ts';
-import { type ArchivedSnapshot, type LogSegment, parseGeneration } from './archive_format.ts';
+import type { ArchivedSnapshot, LogSegment } from './archive_format.ts';
 import {
+  type ArchivedGeneration,
   type ArchivePoint,
   type Coverage,
   contiguousSegments,
   pointOf,
   type RestorableRange,
 } from './coverage.ts';
+import { continues, describeGeneration, historiesOf } from './histories.ts';
 
 /** The point to restore to. Set either `timeMs` or `revision`, or neither for the latest state. */
 export interface RestorePoint {
   /** Restores all writes up to this time on the store's clock. */
   readonly timeMs?: number | undefined;
   readonly revision?: number | undefined;
-  /** Restricts the search to this generation. Defaults to the newest one that covers the point. */
+  /** A generation's number or name. Defaults to the newest one that spans the point, if all are related. */
   readonly generation?: string | undefined;
 }
 
@@ -36,30 +41,30 @@ export interface RestorePlan {
   readonly moment: RestorePoint;
   /** The last point that the snapshot and segments cover. */
   readonly to: ArchivePoint;
+  /** If there are several generations: which one was chosen, and what the others hold. */
+  readonly notes: readonly string[];
 }
 
 /**
- * @param confirmedMs The time up to which the lease confirms that the archive is complete. It lets an idle
- * store be restored to a time after its last entry.
- * @throws KvError NOT_FOUND if the archive has no snapshot or does not cover `moment`
+ * @throws KvError NOT_FOUND if the archive does not cover `moment`; INVALID_ARGUMENT if it holds unrelated
+ * histories and `moment` names no generation
  */
-export function planRestore(coverage: Coverage, moment: RestorePoint, confirmedMs = 0): RestorePlan {
-  const { timeMs, revision, generation } = moment;
-  const stretches = coverage.stretches.filter(
-    (range) => generation === undefined || range.generation.name === generation,
+export function planRestore(coverage: Coverage, moment: RestorePoint): RestorePlan {
+  const { timeMs, revision } = moment;
+  const all = coverage.generations.filter(({ isPruned }) => !isPruned);
+  if (coverage.stretches.length === 0)
+    throw new KvError('NOT_FOUND', 'the archive has no snapshot: nothing can be restored');
+  const candidates = candidatesOf(coverage, all, moment.generation);
+  const generation = candidates.findLast(({ firstRevision, beganMs, end }) =>
+    contains(moment, [firstRevision, end.revision], [beganMs, end.timeMs]),
   );
-  const newest = coverage.stretches.at(-1);
-  if (newest === undefined || stretches.length === 0) {
-    const what = generation === undefined ? 'no snapshot' : `no snapshot of the generation ${generation}`;
-    throw new KvError('NOT_FOUND', `the archive has ${what}: nothing can be restored`);
-  }
-  const range = stretches.findLast((candidate) => {
-    const from = pointOf(candidate.snapshots[0]!);
-    if (revision !== undefined) return from.revision <= revision && revision <= candidate.to.revision;
-    const toMs = candidate === newest ? Math.max(candidate.to.timeMs, confirmedMs) : candidate.to.timeMs;
-    return timeMs === undefined || (from.timeMs <= timeMs && timeMs <= toMs);
-  });
-  if (range === undefined) throw notCoveredError(stretches, moment);
+  const range = generation?.ranges.findLast(({ snapshots, to, fromMs, untilMs }) =>
+    contains(moment, [snapshots[0]!.revision, to.revision], [fromMs, untilMs]),
+  );
+  const isLatest = (timeMs ?? revision) === undefined;
+  if (isLatest && (range === undefined || range.to.index < generation!.end.index))
+    throw lostEndError(generation!, all);
+  if (generation === undefined || range === undefined) throw notCoveredError(all, moment);
   const snapshot = range.snapshots.findLast(
     (candidate) =>
       (revision === undefined || candidate.revision <= revision) &&
@@ -68,8 +73,9 @@ export function planRestore(coverage: Coverage, moment: RestorePoint, confirmedM
   const segments = segmentsUpTo(contiguousSegments(range.segments, snapshot.index), moment);
   const last = segments.at(-1);
   return {
-    generation: range.generation.name,
-    clusterId: parseGeneration(range.generation.name)!.clusterId,
+    generation: generation.name,
+    clusterId: generation.clusterId,
+    notes: notesOn(generation, all),
     snapshot,
     segments,
     moment,
@@ -78,6 +84,74 @@ export function planRestore(coverage: Coverage, moment: RestorePoint, confirmedM
         ? pointOf(snapshot)
         : { index: last.last, revision: Math.max(last.revision, snapshot.revision), timeMs: last.toMs },
   };
+}
+
+type Bounds = readonly [from: number, to: number];
+
+function contains({ timeMs, revision }: RestorePoint, revisions: Bounds, times: Bounds): boolean {
+  const [from, to] = revision === undefined ? times : revisions;
+  const value = revision ?? timeMs;
+  return value === undefined || (from <= value && value <= to);
+}
+
+function candidatesOf(
+  coverage: Coverage,
+  all: readonly ArchivedGeneration[],
+  wanted: string | undefined,
+): readonly ArchivedGeneration[] {
+  if (wanted === undefined) {
+    const { length } = historiesOf(coverage);
+    if (length === 1) return all;
+    const message = `the archive holds ${length} unrelated histories; choose one:${choicesOf(all)}`;
+    throw new KvError('INVALID_ARGUMENT', message);
+  }
+  const found = all.filter(
+    ({ name, number }) => wanted === name || (/^\d+$/.test(wanted) && Number(wanted) === number),
+  );
+  if (found.length === 1) return found;
+  const problem =
+    found.length === 0 ? 'no snapshot of the generation' : 'several generations with the number';
+  throw new KvError('NOT_FOUND', `the archive has ${problem} ${wanted}; choose one:${choicesOf(all)}`);
+}
+
+/** Two archivers that raced can leave generations with the same number. */
+function flagOf({ name, number }: ArchivedGeneration, all: readonly ArchivedGeneration[]): string {
+  return `--generation ${all.some((other) => other.number === number && other.name !== name) ? name : number}`;
+}
+
+const choicesOf = (all: readonly ArchivedGeneration[]): string =>
+  all.map((one) => `\n  ${describeGeneration(one)}: add ${flagOf(one, all)}`).join('');
+
+function notesOn(chosen: ArchivedGeneration, all: readonly ArchivedGeneration[]): string[] {
+  if (all.length === 1) return [];
+  const isContained = (one: ArchivedGeneration): boolean =>
+    all.some(
+      (later) =>
+        later.number > one.number && continues(later, one) && (later === chosen || isContained(later)),
+    );
+  const others = all.filter((one) => one !== chosen && !isContained(one));
+  return [
+    `restored from ${describeGeneration(chosen)}`,
+    ...others.map(
+      (one) =>
+        `${describeGeneration(one)} may hold writes that this store lacks; to restore it, use ${flagOf(one, all)}`,
+    ),
+  ];
+}
+
+function lostEndError(generation: ArchivedGeneration, all: readonly ArchivedGeneration[]): KvError {
+  const left = generation.ranges.at(-1)?.to;
+  if (left === undefined)
+    return new KvError(
+      'NOT_FOUND',
+      `generation ${generation.number} has no usable snapshot; the archive holds:${choicesOf(all)}`,
+    );
+  const flags = `${all.length > 1 ? `${flagOf(generation, all)} ` : ''}--revision ${left.revision}`;
+  return new KvError(
+    'NOT_FOUND',
+    `the newest state of ${describeGeneration(generation)} can't be restored: the log after entry ${left.index} is missing or damaged. ` +
+      `To restore what is left, as of ${new Date(left.timeMs).toISOString()}, use ${flags}`,
+  );
 }
 
 function segmentsUpTo(segments: readonly LogSegment[], { timeMs, revision }: RestorePoint): LogSegment[] {
@@ -90,12 +164,20 @@ function segmentsUpTo(segments: readonly LogSegment[], { timeMs, revision }: Res
   return chosen;
 }
 
-function notCoveredError(stretches: readonly RestorableRange[], { timeMs, revision }: RestorePoint): KvError {
-  const requested = revision === undefined ? new Date(timeMs!).toISOString() : `revision ${revision}`;
-  const show = ({ timeMs: at, revision: number }: ArchivePoint): string =>
-    revision === undefined ? new Date(at).toISOString() : String(number);
-  const last = stretches
-    .slice(-5)
-    .map(({ snapshots, to }) => `${show(pointOf(snapshots[0]!))} to ${show(to)}`);
-  return new KvError('NOT_FOUND', `the archive can't go back to ${requested}; it can to: ${last.join(', ')}`);
+function notCoveredError(all: readonly ArchivedGeneration[], { timeMs, revision }: RestorePoint): KvError {
+  const iso = (atMs: number): string => new Date(atMs).toISOString();
+  const show = ({ snapshots, to, fromMs, untilMs }: RestorableRange): string =>
+    revision === undefined
+      ? `${iso(fromMs)} to ${iso(untilMs)}`
+      : `${snapshots[0]!.revision} to ${to.revision}`;
+  const ranges = all.flatMap((one) =>
+    one.ranges
+      .slice(-5)
+      .map((range) => (all.length > 1 ? `${show(range)} (${flagOf(one, all)})` : show(range))),
+  );
+  const requested = revision === undefined ? iso(timeMs!) : `revision ${revision}`;
+  return new KvError(
+    'NOT_FOUND',
+    `the archive can't go back to ${requested}; it can to: ${ranges.join(', ')}`,
+  );
 }

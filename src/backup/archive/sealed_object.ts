@@ -112,8 +112,8 @@ function decrypt(name: string, reader: ByteReader, key: EncryptionKey | undefine
     .setAuthTag(reader.rest());
   try {
     return Buffer.concat([decipher.update(body), decipher.final()]);
-  } catch (cause) {
-    throw new KvError('CORRUPT', `${name}: changed, or written under another name`, { cause });
+  } catch {
+    throw damagedObject(name, 'changed, or written under another name');
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * Archives a cluster while the lease is held. Copies the log continuously and takes periodic snapshots.
+ * Copies a cluster's log into the archive while the lease is held. archive_maintenance.ts runs beside it.
  *
  * Invariants:
  * - The session polls the log even while the target is unwritable, because nodes retain their log for an
@@ -7,23 +7,26 @@
  * - Fetched but unarchived entries are bounded by `MAX_PENDING_BYTES`.
  * - If the log is compacted before it is archived, the session warns immediately and starts a new restorable
  *   range with a snapshot.
- * - A diverging history (a restored cluster, or a node that lost its log tail) gets a new generation.
+ * - No page is accepted without proof that it continues the generation (history_anchor.ts). Any other history
+ *   gets a new generation.
  */
-import { KvError, messageOf } from '../../errors.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../errors.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
-import { generationOf } from '../archive/archive_format.ts';
 import type { ArchiveProgress } from '../archive/archive_lease.ts';
-import type { ArchiveTarget } from '../archive/archive_target.ts';
-import type { SealOptions } from '../archive/sealed_object.ts';
-import { ArchivedLog } from './archived_log.ts';
-import { findPosition } from './find_position.ts';
-import type { LogSource } from './log_source.ts';
-import { type LogPosition, LogTail } from './log_tail.ts';
+import type { ArchivePoint } from '../archive/coverage.ts';
+import { ArchiveAudit } from './archive_audit.ts';
+import {
+  ArchiveMaintenance,
+  FIRST_RETRY_MS,
+  type LogCopier,
+  logProblem,
+  type MaintenanceOptions,
+  retryDelayMs,
+} from './archive_maintenance.ts';
+import { writeSegment } from './archived_log.ts';
+import { TRIES_PER_MEMBER, type Verdict } from './history_anchor.ts';
+import { type OpenGeneration, openGeneration } from './open_generation.ts';
 import { pause } from './pause.ts';
-import { pruneArchive } from './prune_archive.ts';
-import { writeSnapshot } from './snapshot_writer.ts';
 
 const MIB = 1024 * 1024;
 const PAGE_BYTES = MIB;
@@ -36,40 +39,26 @@ const MAX_PENDING_BYTES = 64 * MIB;
 const SMALL_PAGE_BYTES = 64 * 1024;
 const BATCH_DELAY_MS = 200;
 const MAX_WAIT_MS = 5_000;
-const FIRST_RETRY_MS = 500;
-const MAX_RETRY_MS = 30_000;
-const PRUNE_INTERVAL_MS = 60 * 60_000;
-const MAINTENANCE_INTERVAL_MS = 1_000;
-/**
- * How many "log compacted" responses per member are tolerated before accepting a gap. Another member may
- * still have the entries.
- */
-const COMPACTED_RETRIES_PER_MEMBER = 2;
 
-export interface SessionOptions {
-  readonly target: ArchiveTarget;
-  readonly source: LogSource;
-  readonly ports: Ports;
-  readonly logger: Logger;
-  readonly seal: SealOptions;
+export interface SessionOptions extends MaintenanceOptions {
   /** The longest time that fetched entries are buffered before they are archived. */
   readonly logEveryMs: number;
-  readonly snapshotEveryMs: number;
-  /** The retention period. If undefined, nothing is deleted. */
-  readonly keepMs: number | undefined;
-  readonly leaseTerm: number;
-  /** Checks that the lease is still held. Called before deleting anything. */
-  readonly holdsLease: () => Promise<boolean>;
 }
 
 /** Returns true for a misconfigured target, key or option, which retrying cannot fix. */
 export const isFatalError = (error: unknown): boolean =>
   error instanceof KvError && error.code === 'CONFIG_INVALID';
 
-export class ArchiveSession {
+export class ArchiveSession implements LogCopier {
   readonly #options: SessionOptions;
-  readonly #log: ArchivedLog;
-  #tail: LogTail | undefined;
+  readonly #audit: ArchiveAudit;
+  readonly #maintenance: ArchiveMaintenance;
+  readonly #stopping = new AbortController();
+  #open: OpenGeneration | undefined;
+  /** Set when the cluster does not continue the open generation. */
+  #mismatch: Verdict | undefined;
+  #refetchFrom: ArchivePoint | undefined;
+  #isRecordDue = false;
   /** The number of consecutive "log compacted" responses. */
   #compactedResponses = 0;
   /** The monotonic time when the oldest pending entry was fetched, or undefined if none is pending. */
@@ -77,33 +66,38 @@ export class ArchiveSession {
   #retryAtMs = 0;
   #failures = 0;
   #clusterIndex = 0;
-  #confirmedMs = 0;
   #sourceProblem = '';
   #targetProblem = '';
-  #maintenanceProblem = '';
-  /** The latest snapshot of the current restorable range. If undefined, a snapshot is due immediately. */
-  #snapshot: { readonly index: number; readonly atMs: number } | undefined;
-  #prunedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: SessionOptions) {
     this.#options = options;
-    this.#log = new ArchivedLog(options.target, options.seal);
+    this.#audit = new ArchiveAudit(options);
+    this.#maintenance = new ArchiveMaintenance(options, this, this.#audit);
+  }
+
+  get open(): OpenGeneration | undefined {
+    return this.#mismatch === undefined ? this.#open : undefined;
+  }
+
+  get problem(): string {
+    return [this.#targetProblem, this.#sourceProblem, this.#maintenance.problem].filter(Boolean).join('; ');
   }
 
   get progress(): ArchiveProgress | undefined {
-    const tail = this.#tail;
-    if (tail === undefined) return undefined;
-    return {
-      generation: tail.generation,
-      index: tail.archivedIndex,
-      revision: tail.revision,
-      clusterIndex: Math.max(this.#clusterIndex, tail.archivedIndex),
-      confirmedMs: Math.max(this.#confirmedMs, tail.timeMs),
-      waitingBytes: tail.waitingBytes,
-      problem: [this.#targetProblem, this.#sourceProblem, this.#maintenanceProblem]
-        .filter(Boolean)
-        .join('; '),
-    };
+    if (this.#open === undefined) return undefined;
+    const { name: generation, end, tail } = this.#open;
+    const clusterIndex = Math.max(this.#clusterIndex, end.index);
+    return { generation, ...end, clusterIndex, waitingBytes: tail.waitingBytes, problem: this.problem };
+  }
+
+  readonly probe = (from: number): Promise<LogPage> => this.#fetch(from, 1, 0);
+
+  refetch(open: OpenGeneration, point: ArchivePoint): void {
+    if (open === this.#open) this.#refetchFrom = point;
+  }
+
+  rewriteRecord(): void {
+    this.#isRecordDue = true;
   }
 
   /**
@@ -111,11 +105,10 @@ export class ArchiveSession {
    * @throws KvError on a failure that retrying cannot fix
    */
   async run(signal: AbortSignal): Promise<void> {
-    const stopping = new AbortController();
-    const stop = (): void => stopping.abort();
+    const stop = (): void => this.#stopping.abort();
     signal.addEventListener('abort', stop);
     if (signal.aborted) stop();
-    const maintenance = this.#runMaintenance(stopping.signal);
+    const maintenance = this.#maintenance.run(this.#stopping.signal);
     try {
       while (!signal.aborted) await this.#step(signal);
       await this.#archive();
@@ -127,194 +120,142 @@ export class ArchiveSession {
   }
 
   async #step(signal: AbortSignal): Promise<void> {
-    const { ports, logEveryMs } = this.#options;
-    const nowMs = ports.clock.monotonicMs();
-    const dueMs = Math.max(this.#retryAtMs, (this.#oldestPendingMs ?? nowMs) + logEveryMs) - nowMs;
-    const isFull = (this.#tail?.waitingBytes ?? 0) >= MAX_PENDING_BYTES;
+    const { ports, logger, logEveryMs } = this.#options;
     try {
-      const page = await this.#fetch(isFull, Math.floor(Math.min(MAX_WAIT_MS, Math.max(0, dueMs))), signal);
+      if (this.open === undefined) await this.#openGeneration();
+      else await this.#copyPage(this.open, signal);
       this.#sourceProblem = '';
-      if (!isFull) await this.#processPage(page);
-      const sizeBytes = page.entries.reduce((sum, { data }) => sum + data.length, 0);
-      if (sizeBytes < SMALL_PAGE_BYTES)
-        await pause(ports, Math.min(BATCH_DELAY_MS, Math.max(1, dueMs)), signal);
-      if (isFull) await pause(ports, Math.min(MAX_WAIT_MS, Math.max(1, dueMs)), signal);
     } catch (error) {
       if (signal.aborted) return;
       if (isFatalError(error)) throw error;
-      this.#sourceProblem = this.#logProblem('the log can not be read', error, this.#sourceProblem);
+      this.#sourceProblem = logProblem(logger, 'the log can not be read', error, this.#sourceProblem);
       await pause(ports, FIRST_RETRY_MS, signal);
     }
-    const tail = this.#tail;
-    const laterMs = ports.clock.monotonicMs();
-    if (tail?.hasPending !== true || laterMs < this.#retryAtMs) return;
-    this.#oldestPendingMs ??= laterMs;
-    if (tail.waitingBytes >= SEGMENT_BYTES || laterMs >= this.#oldestPendingMs + logEveryMs)
-      await this.#archive();
+    const tail = this.#open?.tail;
+    const nowMs = ports.clock.monotonicMs();
+    if (tail === undefined || nowMs < this.#retryAtMs) return;
+    if (tail.hasPending) this.#oldestPendingMs ??= nowMs;
+    const isDue = nowMs >= (this.#oldestPendingMs ?? nowMs) + logEveryMs;
+    if (isDue || tail.waitingBytes >= SEGMENT_BYTES || this.#isRecordDue) await this.#archive();
   }
 
-  #fetch(isFull: boolean, waitMs: number, signal: AbortSignal): Promise<LogPage> {
-    const tail = this.#tail;
-    const [from, archived] = tail === undefined ? [1, 0] : [tail.nextIndex, tail.archivedIndex];
-    const maxBytes = isFull || tail === undefined ? 1 : PAGE_BYTES;
-    return this.#options.source.page({ from, archived, maxBytes, waitMs }, signal);
+  async #copyPage(open: OpenGeneration, signal: AbortSignal): Promise<void> {
+    const { ports, logEveryMs } = this.#options;
+    if (this.#refetchFrom !== undefined) {
+      open.moveTo(this.#refetchFrom);
+      this.#refetchFrom = this.#oldestPendingMs = undefined;
+    }
+    const nowMs = ports.clock.monotonicMs();
+    const dueMs = Math.max(this.#retryAtMs, (this.#oldestPendingMs ?? nowMs) + logEveryMs) - nowMs;
+    const isFull = open.tail.waitingBytes >= MAX_PENDING_BYTES;
+    const waitMs = Math.floor(Math.min(MAX_WAIT_MS, Math.max(0, dueMs)));
+    const page = await this.#fetch(open.tail.nextIndex, isFull ? 1 : PAGE_BYTES, waitMs);
+    if (!isFull) await this.#processPage(open, page);
+    const sizeBytes = page.entries.reduce((sum, { data }) => sum + data.length, 0);
+    if (isFull) await pause(ports, Math.max(1, waitMs), signal);
+    else if (sizeBytes < SMALL_PAGE_BYTES)
+      await pause(ports, Math.min(BATCH_DELAY_MS, Math.max(1, dueMs)), signal);
   }
 
-  async #processPage(page: LogPage): Promise<void> {
+  #fetch(from: number, maxBytes: number, waitMs: number): Promise<LogPage> {
+    const open = this.open;
+    // Nodes also retain the last archived entry and the witness, which prove the history after a restart.
+    const needed =
+      open === undefined ? 0 : Math.min(open.tail.archivedIndex, open.anchor.witnessIndex || from);
+    const archived = Math.max(0, Math.min(needed, from) - 1);
+    return this.#options.source.page({ from, archived, maxBytes, waitMs }, this.#stopping.signal);
+  }
+
+  async #processPage(open: OpenGeneration, page: LogPage): Promise<void> {
+    const { tail, anchor } = open;
+    const verdict = await anchor.compare(this.probe, { page, from: tail.nextIndex });
+    const fit = verdict === 'same' ? tail.appendPage(page) : 'other';
     this.#clusterIndex = page.appliedIndex;
-    if (this.#tail === undefined) {
-      await this.#resume(page);
+    if (fit === 'other') {
+      this.#mismatch = verdict === 'same' ? 'other' : verdict;
       return;
     }
-    const fit = this.#tail.appendPage(page);
     if (fit === 'follows') {
+      anchor.advance(page);
       this.#compactedResponses = 0;
-      if (this.#tail.hasPending) this.#oldestPendingMs ??= this.#options.ports.clock.monotonicMs();
-      else if (page.timeMs > 0) this.#confirmedMs = page.timeMs;
+      if (!tail.hasPending && page.timeMs > 0) open.confirm(page.timeMs);
       return;
     }
-    if (fit === 'cut' && ++this.#compactedResponses <= COMPACTED_RETRIES_PER_MEMBER * page.members) return;
-    this.#compactedResponses = 0;
+    if (++this.#compactedResponses <= TRIES_PER_MEMBER * page.members) return;
     // Archive the pending entries first, because they belong to the previous range.
     await this.#archive();
-    if (this.#tail.hasPending) return;
-    const { logger } = this.#options;
-    const { archivedIndex, generation } = this.#tail;
-    if (fit === 'cut') {
-      logger.warn('the log was cut before it was archived: the backup has a gap, and a new snapshot begins', {
-        archivedIndex,
+    if (tail.hasPending) return;
+    this.#compactedResponses = 0;
+    this.#options.logger.warn(
+      'the log was cut before it was archived: the backup has a gap, and a new snapshot begins',
+      {
+        archivedIndex: tail.archivedIndex,
         firstIndex: page.firstIndex,
-      });
-      this.#startTail({ ...this.#positionAt(page), generation });
-    } else await this.#resume(page);
+      },
+    );
+    anchor.skipTo(page);
+    open.moveTo({ index: page.appliedIndex, revision: 0, timeMs: 0 });
+    this.#isRecordDue = true;
+    this.#maintenance.onGap();
   }
 
-  /** Resumes at the end of the archive, or starts a new generation. */
-  async #resume(page: LogPage): Promise<void> {
-    const { target, seal, logger } = this.#options;
-    const found = await findPosition(target, seal.key);
-    const known = found?.position;
-    const canResume =
-      known !== undefined &&
-      known.clusterId === page.clusterId &&
-      this.#tail?.generation !== known.generation;
-    if (canResume) {
-      await this.#log.load(known.generation);
-      this.#startTail(known, found?.snapshot);
-      logger.info('going on with the archive', { generation: known.generation, index: known.index });
-      return;
+  /** Resumes at the end of the archive, or ends the open generation and starts a new one. */
+  async #openGeneration(): Promise<void> {
+    const { target, seal, logger, onProgress } = this.#options;
+    const left = this.#open;
+    // An archiver that was suspended must not end a generation that its successor writes.
+    if (left !== undefined && !(await this.#options.holdsLease())) return;
+    if (left !== undefined) {
+      await this.#writePending(left);
+      await left.close(target);
     }
-    const { name: generation } = generationOf((found?.newestNumber ?? 0) + 1, page.clusterId);
-    await this.#log.load(generation);
-    this.#startTail({ ...this.#positionAt(page), generation });
-    logger.info('a new generation of the archive begins', { generation, clusterId: page.clusterId });
-  }
-
-  /** Starts at the cluster's current applied index. The next snapshot is at least that recent. */
-  #positionAt(page: LogPage): Omit<LogPosition, 'generation'> {
-    return { clusterId: page.clusterId, index: page.appliedIndex, term: 0, revision: 0, timeMs: 0 };
-  }
-
-  #startTail(position: LogPosition, snapshot?: { readonly index: number; readonly writtenMs: number }): void {
-    const { clock } = this.#options.ports;
-    this.#tail = new LogTail(position);
-    this.#oldestPendingMs = undefined;
-    const agoMs = snapshot === undefined ? 0 : Math.max(0, clock.wallMs() - snapshot.writtenMs);
-    this.#snapshot = snapshot && { index: snapshot.index, atMs: clock.monotonicMs() - agoMs };
+    const { open, verdict = this.#mismatch } = await openGeneration({
+      ...{ target, key: seal.key, probe: this.probe, left: left?.name },
+      markDamaged: (archive, name, problem) => this.#audit.markDamaged(archive, name, problem),
+    });
+    await open.saveRecord(target);
+    this.#open = open;
+    this.#mismatch = this.#refetchFrom = this.#oldestPendingMs = undefined;
+    this.#clusterIndex = 0;
+    if (open.tail.archivedIndex < open.end.index && this.#audit.findings === 0)
+      this.#audit.report(
+        `the log of generation ${open.name} after entry ${open.tail.archivedIndex} is incomplete`,
+      );
+    onProgress();
+    const fields = { generation: open.name, clusterId: open.clusterId, index: open.tail.archivedIndex };
+    if (open.isResumed) logger.info('going on with the archive', fields);
+    else if (verdict === undefined) logger.info('a new generation of the archive begins', fields);
+    else {
+      const reason =
+        verdict === 'other'
+          ? 'the cluster has another history'
+          : 'nothing proves that the cluster continues the archive';
+      logger.warn('a new generation of the archive begins', { ...fields, reason });
+    }
   }
 
   /** Archives the pending entries. On failure they stay pending for a retry. */
   async #archive(): Promise<void> {
-    const { leaseTerm, ports } = this.#options;
-    const tail = this.#tail;
-    const waiting = tail?.pendingSegment(leaseTerm);
-    if (tail === undefined || waiting === undefined) return;
+    const { ports, logger, onProgress } = this.#options;
+    if (this.#open === undefined) return;
     try {
-      await this.#log.write(waiting.segment, waiting);
-      tail.markArchived(waiting.segment);
-      this.#oldestPendingMs = undefined;
+      await this.#writePending(this.#open);
       this.#failures = this.#retryAtMs = 0;
       this.#targetProblem = '';
+      onProgress();
     } catch (error) {
-      this.#targetProblem = this.#logProblem('the archive can not be written', error, this.#targetProblem);
-      const pauseMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures++);
-      this.#retryAtMs = ports.clock.monotonicMs() + pauseMs;
+      this.#targetProblem = logProblem(logger, 'the archive can not be written', error, this.#targetProblem);
+      this.#retryAtMs = ports.clock.monotonicMs() + retryDelayMs(this.#failures++);
     }
   }
 
-  /** Runs snapshots, segment merging and retention concurrently with log archiving. */
-  async #runMaintenance(signal: AbortSignal): Promise<void> {
-    const { ports, logger, leaseTerm } = this.#options;
-    let failures = 0;
-    while (!signal.aborted) {
-      try {
-        if (this.#isSnapshotDue()) await this.#takeSnapshot(signal);
-        while (!signal.aborted && (await this.#log.merge(leaseTerm))) logger.debug('merged log segments');
-        await this.#prune(signal);
-        failures = 0;
-        this.#maintenanceProblem = '';
-        await pause(ports, MAINTENANCE_INTERVAL_MS, signal);
-      } catch (error) {
-        if (signal.aborted) return;
-        this.#maintenanceProblem = this.#logProblem(
-          'a snapshot, merging or retention failed',
-          error,
-          this.#maintenanceProblem,
-        );
-        await pause(ports, Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** failures++), signal);
-      }
-    }
-  }
-
-  #isSnapshotDue(): boolean {
-    const { ports, snapshotEveryMs } = this.#options;
-    if (this.#tail === undefined) return false;
-    if (this.#snapshot === undefined) return true;
-    const { index, atMs } = this.#snapshot;
-    return this.#tail.archivedIndex > index && ports.clock.monotonicMs() - atMs >= snapshotEveryMs;
-  }
-
-  async #takeSnapshot(signal: AbortSignal): Promise<void> {
-    const { source, target, seal, leaseTerm, ports, logger } = this.#options;
-    const tail = this.#tail!;
-    const atMs = ports.clock.monotonicMs();
-    const written = await writeSnapshot(target, seal, await source.snapshot(signal), {
-      generation: tail.generation,
-      leaseTerm,
-      confirm: (index, term) => this.#confirmSnapshot(tail, index, term, signal),
-    });
-    if (this.#tail === tail) this.#snapshot = { index: written.index, atMs };
-    logger.info('archived a snapshot', { revision: written.revision, index: written.index });
-  }
-
-  /** Waits until the fetched log reaches the snapshot's index, then checks that the terms match. */
-  async #confirmSnapshot(tail: LogTail, index: number, term: number, signal: AbortSignal): Promise<void> {
-    while (this.#tail === tail && tail.termOf(index) === 0 && !signal.aborted)
-      await pause(this.#options.ports, BATCH_DELAY_MS, signal);
-    if (signal.aborted) throw new KvError('CANCELLED', 'the archiver is stopping');
-    if (this.#tail !== tail || tail.termOf(index) !== term)
-      throw new KvError(
-        'UNAVAILABLE',
-        `the snapshot at entry ${index} does not belong to the log that is archived: taking another one`,
-      );
-  }
-
-  async #prune(signal: AbortSignal): Promise<void> {
-    const { target, keepMs, ports, holdsLease, logger } = this.#options;
-    const nowMs = ports.clock.monotonicMs();
-    if (keepMs === undefined || nowMs - this.#prunedMs < PRUNE_INTERVAL_MS || signal.aborted) return;
-    if (!(await holdsLease())) return;
-    const removed = await pruneArchive(target, { keepMs, nowMs: ports.clock.wallMs() }, signal);
-    this.#prunedMs = nowMs;
-    if (removed.length > 0)
-      logger.info('removed what is older than it has to be', { objects: removed.length });
-  }
-
-  /** Logs an error unless it repeats the previous KvError, and returns its description. */
-  #logProblem(what: string, error: unknown, before: string): string {
-    const problem = `${what}: ${messageOf(error)}`;
-    if (!(error instanceof KvError)) this.#options.logger.error(what, { error });
-    else if (problem !== before) this.#options.logger.warn(what, { error });
-    return problem;
+  async #writePending(open: OpenGeneration): Promise<void> {
+    await open.saveRecord(this.#options.target, this.#isRecordDue);
+    this.#isRecordDue = false;
+    const waiting = open.tail.pendingSegment(this.#options.leaseTerm);
+    if (waiting === undefined) return;
+    await writeSegment(this.#options, waiting.segment, waiting);
+    open.tail.markArchived(waiting.segment);
+    this.#oldestPendingMs = undefined;
   }
 }

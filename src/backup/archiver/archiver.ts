@@ -8,7 +8,10 @@
  */
 import { KvError, messageOf } from '../../errors.ts';
 import type { TimerHandle } from '../../ports.ts';
-import { ArchiveLease, type ArchiveProgress } from '../archive/archive_lease.ts';
+import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
+import { parseGeneration } from '../archive/archive_format.ts';
+import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';
+import { readRecords } from '../archive/generation_record.ts';
 import { ArchiveSession, isFatalError, type SessionOptions } from './archive_session.ts';
 import { pause } from './pause.ts';
 import { probeTarget } from './probe_target.ts';
@@ -23,7 +26,8 @@ export interface HeldLock {
   release(): Promise<void>;
 }
 
-export interface ArchiverOptions extends Omit<SessionOptions, 'leaseTerm' | 'holdsLease'> {
+export interface ArchiverOptions
+  extends Omit<SessionOptions, 'leaseTerm' | 'holdsLease' | 'onProgress' | 'onDamage'> {
   /** Unique to each run of the archiver. */
   readonly id: string;
   /** HOST:PID, for display only. */
@@ -45,11 +49,23 @@ export class Archiver {
   #state: ArchiverState = 'starting';
   /** The last logged problem, used to suppress repeats. */
   #lastProblem = '';
+  #damageCount = 0;
+  /** The generation that this archiver last compared with its own cluster while standing by. */
+  #compared: { readonly generation: string; readonly isOther: boolean } | undefined;
+  /** Aborted to renew the lease before its time. */
+  #renewal = new AbortController();
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
     const { target, ports, id, holder, leaseTtlMs: ttlMs } = options;
-    this.#lease = new ArchiveLease({ target, clock: ports.clock, id, holder, ttlMs });
+    this.#lease = new ArchiveLease({
+      target,
+      clock: ports.clock,
+      id,
+      holder,
+      ttlMs,
+      onDamage: this.#onDamage,
+    });
   }
 
   get state(): ArchiverState {
@@ -59,6 +75,16 @@ export class Archiver {
   /** Undefined unless this archiver is active. */
   get progress(): ArchiveProgress | undefined {
     return this.#session?.progress;
+  }
+
+  /** Why the cluster is not archived as it should be, or empty. */
+  get problem(): string {
+    return this.#session?.problem || this.#lastProblem;
+  }
+
+  /** How often an object of the archive was found gone or damaged. */
+  get damageCount(): number {
+    return this.#damageCount;
   }
 
   /**
@@ -119,6 +145,7 @@ export class Archiver {
             term: other.term,
           });
         this.#state = 'standby';
+        await this.#checkArchivedCluster(other, signal);
         await pause(ports, leaseTtlMs / 4, signal);
         return;
       }
@@ -135,6 +162,34 @@ export class Archiver {
     }
   }
 
+  /** Standing by is a problem if the lease holder archives another cluster. */
+  async #checkArchivedCluster({ progress, holder }: ArchiveStatus, signal: AbortSignal): Promise<void> {
+    const { source, target } = this.#options;
+    if (progress !== undefined && progress.generation !== this.#compared?.generation) {
+      const { generation, index } = progress;
+      const request = { from: index + 1, archived: Math.max(0, index - 1), maxBytes: 1, waitMs: 0 };
+      const { clusterId, lineage = EMPTY_LINEAGE } = await source.page(request, signal);
+      const [record] = await readRecords(target, generation);
+      const isForked = findFork(record?.lineage ?? EMPTY_LINEAGE, lineage) !== undefined;
+      this.#compared = {
+        generation,
+        isOther: isForked || clusterId !== parseGeneration(generation)?.clusterId,
+      };
+    }
+    if (this.#compared?.isOther !== true) this.#lastProblem = '';
+    else {
+      const message = `${holder} archives another cluster to ${target.displayName}: give each cluster a place of its own`;
+      this.#logProblem('this cluster is not archived', new KvError('CLUSTER_MISMATCH', message));
+    }
+  }
+
+  readonly #onDamage = (problem: string): void => {
+    this.#damageCount++;
+    this.#options.logger.warn('an object of the archive is gone or damaged', { problem });
+    this.#lease.noteDamage(problem);
+    this.#renewal.abort();
+  };
+
   async #archive(heldLock: HeldLock | undefined, signal: AbortSignal): Promise<void> {
     const { ports, logger, leaseTtlMs } = this.#options;
     const sessionAbort = new AbortController();
@@ -147,7 +202,14 @@ export class Archiver {
       stopSession();
       return false;
     };
-    const session = new ArchiveSession({ ...this.#options, leaseTerm: this.#lease.term, holdsLease });
+    const session = new ArchiveSession({
+      ...this.#options,
+      leaseTerm: this.#lease.term,
+      holdsLease,
+      onDamage: this.#onDamage,
+      onProgress: () => this.#renewal.abort(),
+    });
+    stopSignal.addEventListener('abort', () => this.#renewal.abort(), { once: true });
     this.#session = session;
     this.#state = 'archiving';
     const renewing = this.#renew(holdsLease, leaseTtlMs / 4, stopSignal);
@@ -169,6 +231,7 @@ export class Archiver {
 
   async #renew(holdsLease: () => Promise<boolean>, everyMs: number, stopSignal: AbortSignal): Promise<void> {
     while (!stopSignal.aborted) {
+      this.#renewal = new AbortController();
       try {
         if (!(await holdsLease())) return;
         this.#lastProblem = '';
@@ -176,7 +239,7 @@ export class Archiver {
         // Keep running: while the target is down, no other archiver can acquire the lease either.
         this.#logProblem('the lease can not be renewed', error);
       }
-      await pause(this.#options.ports, everyMs, stopSignal);
+      await pause(this.#options.ports, everyMs, this.#renewal.signal);
     }
   }
 

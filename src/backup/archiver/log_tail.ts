@@ -39,6 +39,8 @@ const MAX_TERM_RUNS = 1_000;
 export class LogTail {
   readonly generation: string;
   readonly clusterId: string;
+  /** The tail has the entries after this index. */
+  readonly startIndex: number;
   /** The position of the last archived entry. */
   #index: number;
   #timeMs: number;
@@ -57,7 +59,7 @@ export class LogTail {
   constructor(position: LogPosition) {
     this.generation = position.generation;
     this.clusterId = position.clusterId;
-    this.#index = this.#lastIndex = position.index;
+    this.startIndex = this.#index = this.#lastIndex = position.index;
     this.#previousTerm = this.#lastTerm = position.term;
     this.#timeMs = position.timeMs;
     this.#revision = position.revision;

@@ -1,5 +1,6 @@
 /** Deletes the archive objects that the retention policy (retention.ts) no longer needs. */
-import type { ArchiveObject, ArchiveTarget } from '../archive/archive_target.ts';
+import { readArchive } from '../archive/archive_reader.ts';
+import type { ArchiveTarget } from '../archive/archive_target.ts';
 import { type RetentionOptions, removableObjects } from './retention.ts';
 
 /** Returns the names of the deleted objects. With `dryRun`, returns them without deleting. */
@@ -8,9 +9,8 @@ export async function pruneArchive(
   options: RetentionOptions & { readonly dryRun?: boolean },
   signal?: AbortSignal,
 ): Promise<string[]> {
-  const objects: ArchiveObject[] = [];
-  for await (const object of target.list('')) objects.push(object);
-  const removable = removableObjects(objects, options);
+  const { objects, coverage } = await readArchive(target, '');
+  const removable = removableObjects(objects, options, coverage);
   if (options.dryRun === true) return removable;
   const removed: string[] = [];
   for (const name of removable) {

@@ -2,22 +2,25 @@
  * Decides which archive objects may be deleted. Does no I/O.
  *
  * Invariants:
- * - Every restorable point within the last `keepMs` stays restorable. So does the latest point, however old
- *   it is.
+ * - Every restorable point within the last `keepMs` stays restorable.
+ * - So does the latest point of each generation, however old it is, unless a later generation continues it.
+ * - Unusable objects do not count as copies, and the records of generations are never deleted.
  * - One extra snapshot and its log are kept, for a restore that began just before they expired.
  * - Objects that a restore has marked as in use are kept.
  */
 import {
   type ArchivedSnapshot,
+  damageMarkerName,
+  isDamageMarker,
   type LogSegment,
-  parseGeneration,
   parsePart,
   parseReader,
   parseSegment,
   parseSnapshot,
 } from '../archive/archive_format.ts';
 import type { ArchiveObject } from '../archive/archive_target.ts';
-import { coverageOf } from '../archive/coverage.ts';
+import { type ArchivedGeneration, type Coverage, coverageOf } from '../archive/coverage.ts';
+import { continues } from '../archive/histories.ts';
 import { READER_MARK_TTL_MS } from '../archive/reading_mark.ts';
 
 /** How long the inputs of a merge are kept, because a running restore may still need them. */
@@ -32,15 +35,22 @@ export interface RetentionOptions {
   readonly nowMs: number;
 }
 
-/** The retention cutoff: nothing before this generation and index is needed. */
-interface RetentionCutoff {
-  readonly generationNumber: number;
-  readonly index: number;
-}
-
 /** Returns the names of the deletable objects in deletion order. A snapshot's manifest precedes its parts. */
-export function removableObjects(objects: readonly ArchiveObject[], options: RetentionOptions): string[] {
-  const cutoff = retentionCutoff(objects, options);
+export function removableObjects(
+  objects: readonly ArchiveObject[],
+  options: RetentionOptions,
+  { generations, damaged }: Coverage = coverageOf(objects),
+): string[] {
+  const readers = objects.flatMap(({ name, modifiedMs }) =>
+    options.nowMs - modifiedMs > READER_MARK_TTL_MS ? [] : (parseReader(name) ?? []),
+  );
+  const cutoffs = new Map(
+    generations.map((one) => {
+      const inUse = readers.flatMap(({ generation, index }) => (generation === one.name ? index : []));
+      return [one.name, Math.min(retentionCutoff(one, generations, options), ...inUse)];
+    }),
+  );
+  const isBefore = (generation: string, index: number): boolean => index <= (cutoffs.get(generation) ?? -1);
   const removable: string[] = [];
   const segments: { readonly segment: LogSegment; readonly object: ArchiveObject }[] = [];
   const snapshots = new Set<string>();
@@ -48,10 +58,10 @@ export function removableObjects(objects: readonly ArchiveObject[], options: Ret
     const segment = parseSegment(object.name);
     const snapshot = parseSnapshot(object.name);
     if (segment !== undefined) {
-      if (isBefore(segment.generation, segment.last, cutoff)) removable.push(object.name);
-      else segments.push({ segment, object });
+      if (isBefore(segment.generation, segment.last)) removable.push(object.name);
+      else if (!damaged.includes(object.name)) segments.push({ segment, object });
     } else if (snapshot !== undefined) {
-      if (isBefore(snapshot.generation, snapshot.index + 1, cutoff)) removable.push(object.name);
+      if (isBefore(snapshot.generation, snapshot.index + 1)) removable.push(object.name);
       else snapshots.add(snapshotKey(snapshot));
     } else if (
       parseReader(object.name) !== undefined &&
@@ -67,6 +77,9 @@ export function removableObjects(objects: readonly ArchiveObject[], options: Ret
     if (removed.has(snapshotKey(part)) || options.nowMs - modifiedMs > ABANDONED_PARTS_MS)
       removable.push(name);
   }
+  const gone = new Set(removable);
+  const markers = new Set(objects.filter(({ name }) => !gone.has(name)).map(damageMarkerName));
+  for (const { name } of objects) if (isDamageMarker(name) && !markers.has(name)) removable.push(name);
   return removable;
 }
 
@@ -82,37 +95,28 @@ function snapshotKeyOfName(name: string): string {
   return snapshot === undefined ? '' : snapshotKey(snapshot);
 }
 
-/** Returns whether `index` lies at or before the retention cutoff. */
-function isBefore(generation: string, index: number, cutoff: RetentionCutoff | undefined): boolean {
-  const number = parseGeneration(generation)?.number;
-  if (cutoff === undefined || number === undefined) return false;
-  return number < cutoff.generationNumber || (number === cutoff.generationNumber && index <= cutoff.index);
-}
-
+/** Returns the index of the generation's oldest snapshot to keep, or -1 to keep everything. */
 function retentionCutoff(
-  objects: readonly ArchiveObject[],
+  generation: ArchivedGeneration,
+  generations: readonly ArchivedGeneration[],
   { keepMs, nowMs }: RetentionOptions,
-): RetentionCutoff | undefined {
-  const { stretches } = coverageOf(objects.map(({ name }) => name));
-  const newest = stretches.at(-1);
-  if (newest === undefined) return undefined;
-  const snapshots = stretches.flatMap((stretch) => stretch.snapshots);
-  // If the archive ends before the retention window, keep its last point restorable.
-  const sinceMs = Math.min(nowMs - keepMs, newest.to.timeMs);
+): number {
+  const sinceMs = nowMs - keepMs;
+  const isReplaced = generations.some(
+    (later) =>
+      later.number > generation.number &&
+      continues(later, generation) &&
+      // As within a generation, one snapshot more than necessary is kept.
+      (later.ranges.flatMap(({ snapshots }) => snapshots)[1]?.timeMs ?? nowMs) <= sinceMs &&
+      later.beganMs <= sinceMs,
+  );
+  if (isReplaced && generation.end.timeMs < sinceMs) return Number.POSITIVE_INFINITY;
+  const snapshots = generation.ranges.flatMap((range) => range.snapshots);
   // Find the last snapshot that covers the whole window. Search from the oldest, because the clock may have
   // gone back between snapshots.
   const firstInWindow = snapshots.findIndex(({ timeMs }) => timeMs > sinceMs);
   const needed = (firstInWindow < 0 ? snapshots.length : firstInWindow) - 1;
-  const inUse = objects.flatMap(({ name, modifiedMs }) => {
-    const mark = nowMs - modifiedMs > READER_MARK_TTL_MS ? undefined : parseReader(name);
-    const at = snapshots.findIndex(
-      ({ generation, index }) => generation === mark?.generation && index === mark.index,
-    );
-    return at < 0 ? [] : [at];
-  });
-  const first = snapshots[Math.min(needed - 1, ...inUse)];
-  if (first === undefined) return undefined;
-  return { generationNumber: parseGeneration(first.generation)!.number, index: first.index };
+  return snapshots[needed - 1]?.index ?? -1;
 }
 
 /** Returns the segments that are fully contained in a larger segment older than `MERGED_GRACE_MS`. */

@@ -42,7 +42,7 @@ export interface WriteSnapshotOptions {
    * Called before the manifest is written. Throws if the snapshot does not belong to this generation or is
    * unusable in it.
    */
-  readonly confirm: (index: number, term: number) => Promise<void>;
+  readonly confirm: (snapshot: ArchivedSnapshot, term: number) => Promise<void>;
   /** Default PART_BYTES. */
   readonly partBytes?: number;
 }
@@ -77,7 +77,7 @@ export async function writeSnapshot(
     if (bytes === undefined) throw new KvError('CORRUPT', `${name} is gone right after it was written`);
     return openObject(name, KIND_PART, bytes, seal.key);
   });
-  await confirm(index, term);
+  await confirm(snapshot, term);
   const name = snapshotName(snapshot);
   await target.put(name, await sealObject(name, KIND_SNAPSHOT, encodeParts(list), seal));
   return snapshot;

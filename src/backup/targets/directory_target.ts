@@ -12,6 +12,7 @@ import { type FileHandle, link, mkdir, open, readdir, rename, rm, stat } from 'n
 import { dirname, join } from 'node:path';
 import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
+import { damagedObject } from '../archive/archive_format.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 
 /** The staging directory where objects are written before they are moved into place. */
@@ -98,6 +99,8 @@ export class DirectoryTarget implements ArchiveTarget {
         if (range === undefined) return await file.readFile();
         const bytes = Buffer.alloc(range.length);
         return bytes.subarray(0, await readFully(file, bytes, range.offset));
+      } catch (error) {
+        throw codeOf(error) === 'EIO' ? damagedObject(name, messageOf(error)) : error;
       } finally {
         await file.close();
       }

@@ -5,9 +5,10 @@ import { KvError } from '../../errors.ts';
 import { addressSchema } from '../../settings/config_schema.ts';
 
 type Row = readonly [name: string, help: string, value: number];
+type ArchiverView = Pick<Archiver, 'state' | 'progress' | 'problem' | 'damageCount'>;
 
 export function backupMetrics(
-  { state, progress }: Pick<Archiver, 'state' | 'progress'>,
+  { state, progress, problem, damageCount }: ArchiverView,
   nowMs: number,
 ): string {
   const rows: Row[] = [
@@ -16,30 +17,38 @@ export function backupMetrics(
       'Whether this archiver archives; 0: it stands by.',
       state === 'archiving' ? 1 : 0,
     ],
+    [
+      'kvorum_backup_failing',
+      'Whether the archiver has a problem; its log says which.',
+      problem === '' ? 0 : 1,
+    ],
+    [
+      'kvorum_backup_damage_total',
+      'Times that an object of the archive was found gone or damaged.',
+      damageCount,
+    ],
   ];
   if (progress !== undefined) {
-    const { index, clusterIndex, waitingBytes, confirmedMs, problem } = progress;
+    const { index, clusterIndex, waitingBytes, confirmedMs } = progress;
     const lagSeconds = confirmedMs === 0 ? Number.NaN : Math.max(0, nowMs - confirmedMs) / 1_000;
     rows.push(
       ['kvorum_backup_lag_seconds', 'Everything that was written before so long is archived.', lagSeconds],
       ['kvorum_backup_lag_entries', 'Log entries that are not archived yet.', clusterIndex - index],
       ['kvorum_backup_waiting_bytes', 'Log that was fetched and waits to be archived.', waitingBytes],
-      [
-        'kvorum_backup_failing',
-        'Whether the archiver has a problem; its log says which.',
-        problem === '' ? 0 : 1,
-      ],
     );
   }
   return rows
-    .map(([name, help, value]) => `# HELP ${name} ${help}\n# TYPE ${name} gauge\n${name} ${value}\n`)
+    .map(
+      ([name, help, value]) =>
+        `# HELP ${name} ${help}\n# TYPE ${name} ${name.endsWith('_total') ? 'counter' : 'gauge'}\n${name} ${value}\n`,
+    )
     .join('');
 }
 
 /** @throws KvError INVALID_ARGUMENT, or UNAVAILABLE if the address is in use */
 export async function serveBackupMetrics(
   address: string,
-  archiver: Pick<Archiver, 'state' | 'progress'>,
+  archiver: ArchiverView,
 ): Promise<{ readonly port: number; close(): void }> {
   const hostPort = address.trim();
   if (!addressSchema.safeParse(hostPort).success)

@@ -3,8 +3,7 @@
  * node.
  */
 
-import { readArchiveStatus } from '../../backup/archive/archive_lease.ts';
-import { ArchiveReader } from '../../backup/archive/archive_reader.ts';
+import { ArchiveReader, readArchive } from '../../backup/archive/archive_reader.ts';
 import { type ArchivePoint, pointOf, type RestorableRange } from '../../backup/archive/coverage.ts';
 import { healthOf } from '../../backup/archive_health.ts';
 import { pruneArchive } from '../../backup/archiver/prune_archive.ts';
@@ -33,26 +32,25 @@ const pointJson = ({ timeMs, revision, index }: ArchivePoint) => ({
 });
 const pointText = ({ timeMs, revision }: ArchivePoint): string =>
   `${timeText(timeMs)} (revision ${revision})`;
-const startOf = ({ snapshots }: RestorableRange): ArchivePoint => pointOf(snapshots[0]!);
+const startOf = ({ snapshots, fromMs }: RestorableRange): ArchivePoint => ({
+  ...pointOf(snapshots[0]!),
+  timeMs: fromMs,
+});
 
 export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<void> {
   const maxLagMs = parseDurationMs('--max-lag', flags.maxLag);
-  const { target, key, ports } = await openArchive(flags);
-  const [coverage, status] = await Promise.all([
-    new ArchiveReader(target, key).coverage(),
-    readArchiveStatus(target),
-  ]);
+  const { target, ports } = await openArchive(flags);
+  const { coverage, status, objects } = await readArchive(target);
   const nowMs = ports.clock.wallMs();
-  const { upToMs, problems } = healthOf(coverage, status, { nowMs, maxLagMs });
-  const { stretches, gaps } = coverage;
-  const ranges = stretches.map((range, at) => {
-    const isLast = at === stretches.length - 1;
-    const to = isLast ? { ...range.to, timeMs: Math.max(range.to.timeMs, upToMs) } : range.to;
-    return { generation: range.generation, from: startOf(range), to };
-  });
+  const { problems } = healthOf(coverage, status, { nowMs, maxLagMs });
+  const { stretches, gaps, damaged } = coverage;
+  const ranges = stretches.map((range) => ({
+    generation: range.generation,
+    from: startOf(range),
+    to: { ...range.to, timeMs: range.untilMs },
+  }));
   let last = { name: '', modifiedMs: 0 };
-  for await (const object of target.list('generations/'))
-    if (object.modifiedMs > last.modifiedMs) last = object;
+  for (const object of objects) if (object.modifiedMs > last.modifiedMs) last = object;
   if (problems.length > 0) process.exitCode = EXIT_FAILED;
   if (isJson) {
     printJson({
@@ -64,19 +62,26 @@ export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<v
       gaps: gaps.map(({ generation, after, before }) => ({
         ...{ generation: generation.name, after: pointJson(after), before: pointJson(before) },
       })),
+      damaged,
       lastObject: last.name === '' ? null : { name: last.name, time: timeText(last.modifiedMs) },
       archiver: status ?? null,
     });
     return;
   }
   print(`backup        ${target.displayName}`);
-  for (const { from, to } of ranges)
+  for (const [at, { generation, from, to }] of ranges.entries()) {
+    if (coverage.generations.length > 1 && generation.name !== ranges[at - 1]?.generation.name)
+      print(`generation    ${generation.number}, cluster ${generation.clusterId}`);
     print(`can go back   from ${pointText(from)}\n              to   ${pointText(to)}`);
+  }
   for (const { after, before } of gaps)
     print(`gap           after ${pointText(after)}\n              until ${pointText(before)}`);
   if (last.name !== '')
     print(`last object   ${timeText(last.modifiedMs)} (${agoText(nowMs - last.modifiedMs)})`);
-  if (status !== undefined)
+  for (const name of damaged) print(`damaged       ${name}`);
+  if (status?.damage !== undefined)
+    print(`last damage   ${status.damage.problem} (${agoText(nowMs - status.damage.atMs)})`);
+  if (status !== undefined && status.isDamaged !== true)
     print(
       `archiver      ${status.released ? 'none; the last was ' : ''}${status.holder}, heard ${agoText(nowMs - status.renewedMs)}`,
     );
@@ -96,7 +101,12 @@ export async function listBackup(flags: TargetFlags, isJson: boolean): Promise<v
       const segments = range.segments.filter(
         ({ first, last }) => last > snapshot.index && first <= (next?.index ?? Number.POSITIVE_INFINITY),
       );
-      return { generation: range.generation, snapshot: pointOf(snapshot), to, segments: segments.length };
+      return {
+        generation: range.generation,
+        snapshot: { ...pointOf(snapshot), timeMs: Math.max(snapshot.timeMs, range.fromMs) },
+        to,
+        segments: segments.length,
+      };
     }),
   );
   if (isJson) {

@@ -1,18 +1,10 @@
 /** The options that all `kvorum backup` commands share: the archive's location and encryption key. */
 import type { Command } from 'commander';
-import type { ArchiveTarget } from '../../backup/archive/archive_target.ts';
-import type { EncryptionKey } from '../../backup/archive/encryption_key.ts';
-import type { Ports } from '../../ports.ts';
+import type { OpenedArchive } from '../../backup/archived_past.ts';
 
 export interface TargetFlags {
   readonly to: string;
-  readonly encryptKeyFile?: string;
-}
-
-export interface OpenedArchive {
-  readonly target: ArchiveTarget;
-  readonly key: EncryptionKey | undefined;
-  readonly ports: Ports;
+  readonly encryptKeyFile?: string | undefined;
 }
 
 export const withTargetFlags = (command: Command): Command =>

@@ -13,6 +13,7 @@ import { print, printJson } from '../terminal/output.ts';
 import { parseTimestamp } from '../terminal/timestamps.ts';
 import { configOption, offlineConfig } from './offline_config.ts';
 import { type PrefixFlags, restorePrefixCommand } from './restore_prefix_command.ts';
+import { withRestoreSource } from './restore_source.ts';
 
 interface RestoreFlags extends PrefixFlags {
   readonly data?: string;
@@ -37,6 +38,7 @@ export function addRestore(program: Command): void {
       'instead of a file: where kvorum backup start writes to, a directory or s3://BUCKET/PREFIX',
     )
     .option('--encrypt-key-file <file>', 'the key of an encrypted archive')
+    .option('--generation <n>', 'which history of the archive, as kvorum backup list numbers them')
     .option('--at <time>', 'the store as of then: 2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago"')
     .option('--revision <n>', 'the store as of this revision')
     .addOption(configOption())
@@ -98,6 +100,7 @@ function checkOptions(
   };
   const hasRestorePoint = (timeMs ?? revision) !== undefined;
   if (file !== undefined && from !== undefined) refuse('give either a snapshot file or --from');
+  if (flags.generation !== undefined && from === undefined) refuse('--generation goes with --from');
   if (file !== undefined && hasRestorePoint)
     refuse('a snapshot file holds one moment only: --at and --revision go with --from or --into-cluster');
   if (intoCluster === true) {
@@ -112,25 +115,21 @@ function checkOptions(
   if (file === undefined && from === undefined)
     refuse('restore what? Name a snapshot file, or an archive with --from');
   if (data === undefined) refuse('--data is missing: the directory to make');
+  if (/^(\s*$|~)/.test(data!))
+    refuse(`--data is ${JSON.stringify(data)}, which is empty or unexpanded: begin the path with / or ./`);
 }
 
 async function restoreFromArchive(flags: RestoreFlags, moment: ReplayTarget, isJson: boolean): Promise<void> {
-  const [{ restoreToPointInTime }, { openRestoreSource }] = await Promise.all([
-    import('../../node/offline/restore_past.ts'),
-    import('./restore_source.ts'),
-  ]);
+  const { restoreToPointInTime } = await import('../../node/offline/restore_past.ts');
   const options = await directoryOptions(flags);
-  const archived = await openRestoreSource(flags.from!, flags.encryptKeyFile, moment, isJson);
-  try {
-    const restored = await restoreToPointInTime(options, archived.past);
-    if (isJson) return printJson(restored);
-    const written = new Date(restored.pastTimeMs).toISOString();
-    print(
-      `cluster ${restored.clusterId}: the store of revision ${restored.pastRevision} (${written}), now at revision ${restored.revision}`,
-    );
-  } finally {
-    await archived.close();
-  }
+  const { result: restored, ...source } = await withRestoreSource(flags, moment, isJson, (past) =>
+    restoreToPointInTime(options, past),
+  );
+  if (isJson) return printJson({ ...restored, ...source });
+  const written = new Date(restored.pastTimeMs).toISOString();
+  print(
+    `cluster ${restored.clusterId}: the store of revision ${restored.pastRevision} (${written}), now at revision ${restored.revision}`,
+  );
 }
 
 async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOptions> {

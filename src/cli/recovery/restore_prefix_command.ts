@@ -13,10 +13,9 @@ import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
 import { displayKey, note, parseKeyArgument, print, printJson, table } from '../terminal/output.ts';
 import { type ConfigFlag, offlineConfig } from './offline_config.ts';
+import { type SourceFlags, withRestoreSource } from './restore_source.ts';
 
-export interface PrefixFlags extends ConfigFlag {
-  readonly from?: string;
-  readonly encryptKeyFile?: string;
+export interface PrefixFlags extends ConfigFlag, SourceFlags {
   readonly prefix?: string;
   readonly replace?: boolean;
   readonly exact?: boolean;
@@ -79,28 +78,25 @@ async function openPastKeys(
   moment: ReplayTarget,
   isQuiet: boolean,
 ): Promise<PastKeys> {
-  const { from, encryptKeyFile } = flags;
-  if (from === undefined) {
+  if (flags.from === undefined) {
     const { revision, timeMs: atTimeMs } = moment;
     return { read: () => store.scan({ prefix, revision, atTimeMs }), close: async () => undefined };
   }
-  const [{ openRestoreSource }, { openAtPointInTime }, { scanPrefix }, { NodeDisk }, { realPorts }] =
-    await Promise.all([
-      import('./restore_source.ts'),
-      import('../../node/offline/past_store.ts'),
-      import('../../node/offline/past_entries.ts'),
-      import('../../storage/disk/node_disk.ts'),
-      import('../../real_ports.ts'),
-    ]);
-  const archived = await openRestoreSource(from, encryptKeyFile, moment, isQuiet);
+  const [{ openAtPointInTime }, { scanPrefix }, { NodeDisk }, { realPorts }] = await Promise.all([
+    import('../../node/offline/past_store.ts'),
+    import('../../node/offline/past_entries.ts'),
+    import('../../storage/disk/node_disk.ts'),
+    import('../../real_ports.ts'),
+  ]);
   const directory = await mkdtemp(join(tmpdir(), 'kvorum-restore-'));
   const removeDirectory = (): Promise<void> => rm(directory, { recursive: true, force: true });
   try {
+    const config = await offlineConfig(flags);
     const treeOptions = { disk: new NodeDisk(), path: join(directory, 'tree'), ports: realPorts() };
-    const past = await openAtPointInTime(
-      { ...treeOptions, config: await offlineConfig(flags) },
-      archived.past,
-    );
+    const { result: past } = await withRestoreSource(flags, moment, isQuiet, async (source) => {
+      await rm(treeOptions.path, { recursive: true, force: true });
+      return openAtPointInTime({ ...treeOptions, config }, source);
+    });
     const bytes = typeof prefix === 'string' ? new TextEncoder().encode(prefix) : prefix;
     return {
       read: () => scanPrefix(past, bytes),
@@ -112,8 +108,6 @@ async function openPastKeys(
   } catch (error) {
     await removeDirectory();
     throw error;
-  } finally {
-    await archived.close();
   }
 }
 

@@ -1,49 +1,38 @@
 /** Opens a restore point in a `kvorum backup start` archive as input for the restore commands. */
+import type { ArchivedPastResult } from '../../backup/archived_past.ts';
 import type { PointInTimeSource } from '../../node/offline/past_store.ts';
 import type { ReplayProgress, ReplayTarget } from '../../node/offline/replay.ts';
 import { openArchive } from '../backup/target_flags.ts';
+import { note } from '../terminal/output.ts';
 import { progressReporter } from '../terminal/progress_notes.ts';
 
-export interface ArchiveRestoreSource {
-  readonly past: PointInTimeSource;
-  close(): Promise<void>;
+export interface SourceFlags {
+  readonly from?: string;
+  readonly encryptKeyFile?: string;
+  readonly generation?: string;
 }
 
-/** @throws KvError NOT_FOUND if the archive does not cover `moment`. The message lists the covered ranges. */
-export async function openRestoreSource(
-  from: string,
-  encryptKeyFile: string | undefined,
+/**
+ * Runs `build` on the archive's state at `moment`, and prints what the operator should know about the choice.
+ * @throws KvError as `readArchivedPast`
+ */
+export async function withRestoreSource<T>(
+  { from = '', encryptKeyFile, generation }: SourceFlags,
   moment: ReplayTarget,
   isQuiet: boolean,
-): Promise<ArchiveRestoreSource> {
-  const [{ ArchiveReader }, { markReading }] = await Promise.all([
-    import('../../backup/archive/archive_reader.ts'),
-    import('../../backup/archive/reading_mark.ts'),
-  ]);
-  const { target, key, ports } = await openArchive({
-    to: from,
-    ...(encryptKeyFile !== undefined && { encryptKeyFile }),
-  });
+  build: (past: PointInTimeSource) => Promise<T>,
+): Promise<ArchivedPastResult<T>> {
+  const { readArchivedPast } = await import('../../backup/archived_past.ts');
+  const archive = await openArchive({ to: from, encryptKeyFile });
   try {
-    const reader = new ArchiveReader(target, key);
-    const plan = await reader.plan(moment);
-    const unmark = await markReading(target, plan.snapshot, ports);
-    const close = (): Promise<void> => unmark().finally(() => target.close());
-    try {
-      const { sizeBytes } = await reader.parts(plan.snapshot);
-      const chunks = reader.snapshot(plan.snapshot);
-      const onProgress = isQuiet ? undefined : progressReporter(ports.clock, progressLine);
-      return {
-        close,
-        past: { moment, snapshot: { sizeBytes, chunks }, entries: reader.entries(plan), onProgress },
-      };
-    } catch (error) {
-      await close();
-      throw error;
-    }
-  } catch (error) {
-    target.close();
-    throw error;
+    const onProgress = isQuiet ? undefined : progressReporter(archive.ports.clock, progressLine);
+    const read = await readArchivedPast(archive, { ...moment, generation }, (past) =>
+      build({ ...past, onProgress }),
+    );
+    for (const line of read.notes) note(line);
+    return read;
+  } finally {
+    archive.target.close();
   }
 }
 

@@ -9,6 +9,7 @@
 import type { Entry } from '../../raft/types.ts';
 import { saveSnapshot } from '../../storage/snapshot/save_snapshot.ts';
 import { openPortable } from '../../storage/snapshot/trailer.ts';
+import type { ParentHistory } from '../directory/lineage_record.ts';
 import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 import { type ReplayProgress, type ReplayTarget, replayUntil } from './replay.ts';
 
@@ -20,6 +21,10 @@ export interface PointInTimeSource {
   /** The log entries after the snapshot, in order, at least up to `moment`. */
   readonly entries: AsyncIterable<readonly Entry[]>;
   readonly moment: ReplayTarget;
+  /** The highest revision that the source knows of, in any history. */
+  readonly knownRevision?: number;
+  /** The history that the source holds. */
+  readonly parent?: ParentHistory;
   readonly onProgress?: ((progress: ReplayProgress) => void) | undefined;
 }
 

@@ -13,6 +13,15 @@ export const DEFAULT_BUMP_REVISION = 1_000_000_000;
 const MAX_REVISION = 2 ** 52;
 
 /**
+ * Returns the bump that takes `revision` beyond `knownRevision`, by at least half of `bumpRevision`. It is a
+ * multiple of `bumpRevision`, so that founders agree on it although the archive grows between their restores.
+ */
+export function bumpBeyond(knownRevision: number, revision: number, bumpRevision: number): number {
+  const behind = Math.max(0, knownRevision - revision);
+  return bumpRevision === 0 ? behind : Math.ceil(behind / bumpRevision + 0.5) * bumpRevision;
+}
+
+/**
  * Bumps the revision and drops sessions and alarms. Users, leases and quotas are kept.
  * @throws KvError INVALID_ARGUMENT
  */

@@ -9,7 +9,7 @@ import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { createLogAt } from './begin_log.ts';
 import { buildDirectoryAtomically } from './new_directory.ts';
 import { openAtPointInTime, type PointInTimeSource } from './past_store.ts';
-import { withRaisedRevision } from './raised_revision.ts';
+import { bumpBeyond, withRaisedRevision } from './raised_revision.ts';
 import { clusterIdSeed, type NewDirectoryOptions } from './restore.ts';
 
 export interface PointInTimeRestoreResult {
@@ -29,13 +29,14 @@ export function restoreToPointInTime(
   options: NewDirectoryOptions,
   past: PointInTimeSource,
 ): Promise<PointInTimeRestoreResult> {
-  const { disk, ports, config, nodeId, members, bumpRevision } = options;
+  const { disk, ports, config, nodeId, members } = options;
   return buildDirectoryAtomically(options, async (tempPath) => {
     const store = await openAtPointInTime({ disk, path: `${tempPath}/tree`, ports, config }, past);
     try {
       const { index, term, revision: pastRevision, timeMs: pastTimeMs } = store;
-      const parent = parentAt(options.parent, { index, term, revision: pastRevision });
-      const seed = clusterIdSeed(options, parent);
+      const parent = parentAt(past.parent ?? options.parent, { index, term, revision: pastRevision });
+      const bumpRevision = bumpBeyond(past.knownRevision ?? 0, pastRevision, options.bumpRevision);
+      const seed = clusterIdSeed({ ...options, bumpRevision }, parent);
       const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
       const start = await store.finish(identity.configuration, term, (state) =>
         withRaisedRevision(state, bumpRevision),

@@ -1,0 +1,274 @@
+/**
+ * Audits the archive, takes snapshots, merges segments and applies retention, beside the session.
+ *
+ * Invariants:
+ * - If the newest snapshot or the log after it is unusable, a snapshot is due at once, and `problem` says so
+ *   until it is archived.
+ * - A snapshot counts only if it belongs to the history of its generation.
+ * - A job that fails does not keep the others from running.
+ */
+import { KvError, messageOf } from '../../errors.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Ports } from '../../ports.ts';
+import { EMPTY_LINEAGE } from '../../wire/messages/lineage.ts';
+import {
+  type ArchivedSnapshot,
+  damagedName,
+  recordNames,
+  segmentName,
+  snapshotName,
+} from '../archive/archive_format.ts';
+import type { ListedArchive } from '../archive/archive_reader.ts';
+import type { ArchivePoint } from '../archive/coverage.ts';
+import { writeRecord } from '../archive/generation_record.ts';
+import { type ArchiveAudit, AUDIT_INTERVAL_MS, type AuditOptions } from './archive_audit.ts';
+import { mergeSegments } from './archived_log.ts';
+import { HistoryAnchor, type Probe } from './history_anchor.ts';
+import type { LogSource } from './log_source.ts';
+import type { SizedSegment } from './merge_plan.ts';
+import type { OpenGeneration } from './open_generation.ts';
+import { pause } from './pause.ts';
+import { pruneArchive } from './prune_archive.ts';
+import { writeSnapshot } from './snapshot_writer.ts';
+
+export const FIRST_RETRY_MS = 500;
+const MAX_RETRY_MS = 30_000;
+const PRUNE_INTERVAL_MS = 60 * 60_000;
+const TICK_MS = 1_000;
+const CONFIRM_POLL_MS = 200;
+
+export interface MaintenanceOptions extends AuditOptions {
+  readonly source: LogSource;
+  readonly ports: Ports;
+  readonly logger: Logger;
+  readonly leaseTerm: number;
+  /** Checks that the lease is still held. Called before deleting anything. */
+  readonly holdsLease: () => Promise<boolean>;
+  /** Asks for the lease to be renewed, so that it shows the progress. */
+  readonly onProgress: () => void;
+}
+
+/** What maintenance needs from the session. Only the session changes the open generation. */
+export interface LogCopier {
+  readonly open: OpenGeneration | undefined;
+  readonly probe: Probe;
+  /** Fetches the entries after `point` again, if the cluster still has them. */
+  refetch(open: OpenGeneration, point: ArchivePoint): void;
+  rewriteRecord(): void;
+}
+
+export const retryDelayMs = (failures: number): number =>
+  Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** failures);
+
+/** Logs an error unless it repeats the previous KvError, and returns its description. */
+export function logProblem(logger: Logger, what: string, error: unknown, before: string): string {
+  const problem = `${what}: ${messageOf(error)}`;
+  if (!(error instanceof KvError)) logger.error(what, { error });
+  else if (problem !== before) logger.warn(what, { error });
+  return problem;
+}
+
+export class ArchiveMaintenance {
+  readonly #options: MaintenanceOptions;
+  readonly #copier: LogCopier;
+  readonly #audit: ArchiveAudit;
+  readonly #problems = new Map<string, string>();
+  /** The generation that the last audit examined, and when. */
+  #audited: { readonly open: OpenGeneration | undefined; readonly atMs: number } | undefined;
+  /** The snapshot from which the newest state is restored. If undefined, a snapshot is due at once. */
+  #snapshot: { readonly open: OpenGeneration; readonly index: number; readonly atMs: number } | undefined;
+  #isHealing = false;
+  #prunedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: MaintenanceOptions, copier: LogCopier, audit: ArchiveAudit) {
+    this.#options = options;
+    this.#copier = copier;
+    this.#audit = audit;
+  }
+
+  get problem(): string {
+    const healing = this.#isHealing ? ['the archive has lost an object: a new snapshot is due'] : [];
+    return [...healing, ...this.#problems.values()].join('; ');
+  }
+
+  /** Makes a snapshot due, because the archived log has a gap. */
+  onGap(): void {
+    this.#snapshot = undefined;
+  }
+
+  async run(signal: AbortSignal): Promise<void> {
+    const jobs = [
+      ['checking or merging the archive failed', () => this.#runAudit(signal)],
+      ['a snapshot failed', () => this.#takeSnapshot(signal)],
+      ['retention failed', () => this.#prune(signal)],
+    ] as const;
+    const { ports, logger, onProgress } = this.#options;
+    for (let failures = 0; !signal.aborted; ) {
+      const before = this.problem;
+      for (const [what, job] of jobs) {
+        try {
+          if (!signal.aborted) await job();
+          this.#problems.delete(what);
+        } catch (error) {
+          if (signal.aborted) return;
+          this.#problems.set(what, logProblem(logger, what, error, this.#problems.get(what) ?? ''));
+        }
+      }
+      if (this.problem !== before) onProgress();
+      failures = this.#problems.size === 0 ? 0 : failures + 1;
+      await pause(ports, failures === 0 ? TICK_MS : retryDelayMs(failures - 1), signal);
+    }
+  }
+
+  async #runAudit(signal: AbortSignal): Promise<void> {
+    const { open } = this.#copier;
+    const atMs = this.#options.ports.clock.monotonicMs();
+    const audited = this.#audited;
+    if (audited !== undefined && audited.open === open && atMs - audited.atMs < AUDIT_INTERVAL_MS) return;
+    // Read before the listing, which must then contain it.
+    const archivedIndex = (audited?.open === open ? open?.tail.archivedIndex : open?.end.index) ?? 0;
+    const findings = this.#audit.findings;
+    const archive = await this.#audit.run(signal);
+    if (open !== undefined) this.#checkNewestState(archive, open, archivedIndex, findings);
+    await this.#repairRecords(archive, open);
+    this.#audited = { open, atMs };
+    if (open !== undefined) await this.#merge(archive, open, signal);
+  }
+
+  /** @param findings The audit's count before this round. */
+  #checkNewestState(
+    archive: ListedArchive,
+    open: OpenGeneration,
+    archivedIndex: number,
+    findings: number,
+  ): void {
+    const { clock } = this.#options.ports;
+    const range = archive.coverage.stretches.findLast(({ generation }) => generation.name === open.name);
+    const newest = range?.snapshots.at(-1);
+    const isWhole = range !== undefined && range.to.index >= archivedIndex;
+    const isFirstLook = this.#audited?.open !== open;
+    if (isFirstLook && isWhole && this.#audit.findings === 0) {
+      const { modifiedMs } = archive.objects.find(({ name }) => name === snapshotName(newest!))!;
+      const atMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - modifiedMs);
+      this.#snapshot = { open, index: newest!.index, atMs };
+      return;
+    }
+    const expected = this.#snapshot?.open === open ? this.#snapshot : undefined;
+    if (expected === undefined && !(isFirstLook && open.isResumed)) return;
+    if (isWhole && newest!.index >= (expected?.index ?? archivedIndex)) {
+      this.#snapshot = expected ?? { open, index: newest!.index, atMs: clock.monotonicMs() };
+      return;
+    }
+    if ((isFirstLook ? 0 : findings) === this.#audit.findings)
+      this.#audit.report(`the newest snapshot of generation ${open.name} or the log after it is gone`);
+    this.#snapshot = undefined;
+    this.#isHealing = true;
+    this.#options.onProgress();
+    if (range !== undefined && !isWhole) this.#copier.refetch(open, range.to);
+  }
+
+  async #repairRecords({ records, objects }: ListedArchive, open: OpenGeneration | undefined): Promise<void> {
+    const { target, ports } = this.#options;
+    for (const [generation, copies] of records) {
+      const [record] = copies;
+      if (
+        generation === open?.name ||
+        record === undefined ||
+        copies.length === recordNames(generation).length
+      )
+        continue;
+      this.#audit.report(`a copy of the record of generation ${generation} is gone or damaged`);
+      await writeRecord(target, generation, record);
+    }
+    if (open === undefined || this.#audited?.open !== open) return;
+    const names = recordNames(open.name);
+    const isWhole = records.get(open.name)?.length === names.length;
+    if (!isWhole) this.#audit.report(`a copy of the record of generation ${open.name} is gone or damaged`);
+    const expiredMs = ports.clock.wallMs() - this.#audit.refreshAfterMs;
+    if (!isWhole || objects.some(({ name, modifiedMs }) => names.includes(name) && modifiedMs < expiredMs))
+      this.#copier.rewriteRecord();
+  }
+
+  async #merge(archive: ListedArchive, open: OpenGeneration, signal: AbortSignal): Promise<void> {
+    const sizes = new Map(archive.objects.map(({ name, sizeBytes }) => [name, sizeBytes]));
+    let segments: SizedSegment[] | undefined = archive.coverage.stretches
+      .flatMap((range) => (range.generation.name === open.name ? range.segments : []))
+      .map((segment) => ({ segment, sizeBytes: sizes.get(segmentName(segment))! }));
+    try {
+      while (segments !== undefined && !signal.aborted)
+        segments = await mergeSegments(this.#options, segments);
+    } catch (error) {
+      const name = damagedName(error);
+      if (name === undefined) throw error;
+      await this.#audit.markDamaged(archive, name, messageOf(error));
+    }
+  }
+
+  async #takeSnapshot(signal: AbortSignal): Promise<void> {
+    const { source, target, seal, leaseTerm, ports, logger, snapshotEveryMs } = this.#options;
+    const { open } = this.#copier;
+    const atMs = ports.clock.monotonicMs();
+    const last = this.#snapshot;
+    if (open === undefined) return;
+    // The first audit of a generation finds its newest snapshot, unless it fails.
+    if (this.#audited?.open !== open && this.#problems.size === 0) return;
+    if (last?.open === open && (open.tail.archivedIndex <= last.index || atMs - last.atMs < snapshotEveryMs))
+      return;
+    const { revision, index } = await writeSnapshot(target, seal, await source.snapshot(signal), {
+      generation: open.name,
+      leaseTerm,
+      confirm: (snapshot, term) => this.#confirmSnapshot(open, snapshot, term, signal),
+    });
+    // A gap may have opened after the snapshot was confirmed.
+    if (open.tail.startIndex <= index) this.#snapshot = { open, index, atMs };
+    this.#isHealing = false;
+    this.#options.onProgress();
+    logger.info('archived a snapshot', { revision, index });
+  }
+
+  /** Waits until the fetched log reaches the snapshot, then checks that both belong to one history. */
+  async #confirmSnapshot(
+    open: OpenGeneration,
+    { index, timeMs }: ArchivedSnapshot,
+    term: number,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const copier = this.#copier;
+    while (copier.open === open && open.tail.termOf(index) === 0 && !signal.aborted)
+      await pause(this.#options.ports, CONFIRM_POLL_MS, signal);
+    if (signal.aborted) throw new KvError('CANCELLED', 'the archiver is stopping');
+    const { clusterId } = open;
+    const own = new HistoryAnchor({
+      clusterId,
+      index,
+      term,
+      lineage: EMPTY_LINEAGE,
+      witness: { index, timeMs },
+    });
+    const belongs =
+      copier.open === open &&
+      open.tail.termOf(index) === term &&
+      (await own.compare(copier.probe)) !== 'other' &&
+      (await open.anchor.compare(copier.probe)) === 'same';
+    if (!belongs)
+      throw new KvError(
+        'UNAVAILABLE',
+        `the snapshot at entry ${index} does not belong to the log that is archived: taking another one`,
+      );
+  }
+
+  async #prune(signal: AbortSignal): Promise<void> {
+    const { target, keepMs, ports, holdsLease, logger } = this.#options;
+    const atMs = ports.clock.monotonicMs();
+    const storeMs = this.#copier.open?.end.confirmedMs ?? 0;
+    // Nothing is deleted while the newest state cannot be restored.
+    if (keepMs === undefined || storeMs === 0 || this.#snapshot === undefined) return;
+    if (atMs - this.#prunedMs < PRUNE_INTERVAL_MS || !(await holdsLease())) return;
+    // One clock that is ahead must not expire the past.
+    const nowMs = Math.min(ports.clock.wallMs(), storeMs);
+    const removed = await pruneArchive(target, { keepMs, nowMs }, signal);
+    this.#audit.forget(removed);
+    this.#prunedMs = atMs;
+    if (removed.length > 0) logger.info('removed expired backup objects', { objects: removed.length });
+  }
+}
