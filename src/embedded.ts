@@ -3,9 +3,12 @@
  *
  * Invariant: `open` fails with LOCKED if any process, including this one, already has the directory open.
  */
+
 import { resolve } from 'node:path';
 import { MemoryNetwork } from '../transports/memory.ts';
+import { checkedCodec } from './client/codecs.ts';
 import { withSignalAndTimeout } from './client/requests/call_options.ts';
+import { storedKeyOf } from './client/requests/key_range.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { CODEC, callOptions, FLAG } from './client/requests/option_names.ts';
 import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
@@ -168,7 +171,11 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
       const values = await withSignalAndTimeout(call, false, callPorts.timers, () =>
         getMany(keys, revision, running, (key) => store.get(key, { revision })),
       );
-      return codec === undefined ? values : values.map((bytes) => bytes && codec.decode(bytes));
+      if (codec === undefined) return values;
+      const { decode } = checkedCodec(codec);
+      return values.map(
+        (bytes, i) => bytes && decode(bytes, storedKeyOf(keys[i]!, config.limits.maxKeyBytes)),
+      );
     },
   });
 }

@@ -38,7 +38,7 @@ export class Counters {
         return;
       }
       this.#queued.set(name, [addition]);
-      void this.#drainQueue(name, key);
+      void this.#drainQueue(name, Buffer.from(key));
     });
   }
 

@@ -14,6 +14,7 @@ import { encodePut } from '../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';
 import { AuthAdmin } from './auth_admin.ts';
+import { checkedCodec } from './codecs.ts';
 import { Counters } from './increment.ts';
 import type { ContenderDeps } from './locks/contender.ts';
 import { acquireLock, QueueElection } from './locks/locks.ts';
@@ -98,7 +99,9 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     };
     this.valueOf = (response) => {
       core.observeRevision(response.revision);
-      return response.record === undefined ? undefined : form.decode(response.record.value);
+      return response.record === undefined
+        ? undefined
+        : form.decode(response.record.value, response.record.key);
     };
     this.decodeEntry = (response) => {
       core.observeRevision(response.revision);
@@ -111,9 +114,10 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     try {
       if (input === NO_OPTIONS && extra === undefined && core.channel.valueAtOnce !== undefined) {
         core.checkOpen();
-        const value = core.channel.valueAtOnce(core.keyBuffer.storedKey(key, core.limits.maxKeyBytes));
+        const stored = core.keyBuffer.storedKey(key, core.limits.maxKeyBytes);
+        const value = core.channel.valueAtOnce(stored);
         if (value !== NEEDS_ASYNC_READ) {
-          return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value));
+          return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value, stored));
         }
       }
       const options = this.checked(OPTIONS.get, input, extra);
@@ -271,7 +275,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return watchEvents(this.core, options, ({ type, record, previous }) => ({
       type,
       key: form.key(record.key),
-      value: type === 'put' ? form.decode(record.value) : undefined,
+      value: type === 'put' ? form.decode(record.value, record.key) : undefined,
       revision: record.modRevision,
       createRevision: record.createRevision,
       version: record.version,
@@ -344,21 +348,11 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   }
 
   withCodec<V>(codec: Codec<V>): Store<V, V, K> {
-    const { key } = this.form;
-    return new KvStore<V, V, K>(this.core, {
-      encode: (value) => codec.encode(value),
-      decode: (bytes) => codec.decode(bytes),
-      key,
-    });
+    return new KvStore<V, V, K>(this.core, { ...checkedCodec(codec), key: this.form.key });
   }
 
   withTextKeys(): Store<In, Out, string> {
-    const { form } = this;
-    return new KvStore<In, Out, string>(this.core, {
-      encode: (value) => form.encode(value),
-      decode: (bytes) => form.decode(bytes),
-      key: textKey,
-    });
+    return new KvStore<In, Out, string>(this.core, { ...this.form, key: textKey });
   }
 
   close(): Promise<void> {

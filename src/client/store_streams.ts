@@ -4,6 +4,7 @@
  * Invariants:
  * - All pages of a scan are read at one revision.
  * - At most one page is prefetched.
+ * - A watch starts at the revision of its call. Until it is iterated it holds only that number.
  * - A watch ends normally when its signal aborts or the store closes. Any other end throws.
  */
 
@@ -14,7 +15,7 @@ import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/message
 import { PageItems } from './page_items.ts';
 import { keysOf } from './requests/key_range.ts';
 import { checkRevision, type StoreLimits } from './requests/operations.ts';
-import { readOptionsOf, scanPlan } from './requests/ranges.ts';
+import { readOptionsOf, type ScanPlan, scanPlan } from './requests/ranges.ts';
 import type { Channel } from './types/channel.ts';
 import type { ScanOptions, WatchOptions } from './types/store_types.ts';
 
@@ -36,7 +37,9 @@ export function scanEntries<T>(
   options: ScanOptions,
   convert: (record: StoredRecord) => T,
 ): AsyncGenerator<T, void, undefined> {
-  return new PageItems(scanPages(source, options), (record) => {
+  // Copy the keys now: the caller may reuse their buffers before it iterates.
+  const plan = scanPlan(options, source.limits.maxKeyBytes);
+  return new PageItems(scanPages(source, plan, options), (record) => {
     source.checkOpen();
     return convert(record);
   });
@@ -44,10 +47,10 @@ export function scanEntries<T>(
 
 async function* scanPages(
   source: StreamSource,
+  plan: ScanPlan,
   options: ScanOptions,
 ): AsyncGenerator<readonly StoredRecord[], void, undefined> {
   source.checkOpen();
-  const plan = scanPlan(options, source.limits.maxKeyBytes);
   const read = readOptionsOf(options, source.seenRevision);
   if (plan.range === undefined) return;
   let remaining = plan.limit;
@@ -90,10 +93,20 @@ function nextPageRequest(
   const level = request.level === 'linearizable' ? 'sequential' : request.level;
   const { revision } = page;
   const pinned = { ...request, level, revision, minRevision: revision, atTimeMs: undefined };
-  return request.reverse ? { ...pinned, end: last } : { ...pinned, start: keyAfter(last) };
+  return request.reverse ? { ...pinned, end: new Uint8Array(last) } : { ...pinned, start: keyAfter(last) };
 }
 
-export async function* watchEvents<T>(
+/** Returns a signal that aborts with the caller's, or when the store closes. */
+export function streamSignal(
+  source: Pick<StreamSource, 'closeController'>,
+  signal?: AbortSignal,
+): AbortSignal {
+  // Derive a signal, because many watches listening to the store's would trigger Node's leak warning.
+  return AbortSignal.any([source.closeController.signal, ...(signal === undefined ? [] : [signal])]);
+}
+
+/** @throws KvError CLOSED, INVALID_ARGUMENT */
+export function watchEvents<T>(
   source: StreamSource,
   options: WatchOptions,
   convert: (event: KvEvent) => T,
@@ -101,24 +114,31 @@ export async function* watchEvents<T>(
   source.checkOpen();
   const watched = keysOf(options, source.limits.maxKeyBytes);
   if (watched === undefined) throw new KvError('INVALID_ARGUMENT', 'the watched range holds no key');
-  const fromRevision = checkRevision(options.fromRevision, 'fromRevision');
-  const { signal: closed } = source.closeController;
-  // Derive a signal, because many watches listening to the store's would trigger Node's leak warning.
-  const signal = AbortSignal.any(options.signal === undefined ? [closed] : [options.signal, closed]);
-  if (signal.aborted) return;
   const { key: start, end = keyAfter(start) } = watched;
-  const request = { start, end, fromRevision, prevKv: options.prevKv ?? false };
+  const request = { start, end, prevKv: options.prevKv ?? false };
+  const given = checkRevision(options.fromRevision, 'fromRevision');
+  const signal = streamSignal(source, options.signal);
+  const call = { signal, timeoutMs: options.timeoutMs };
   // Skip revisions that this store has already seen, which a lagging node would deliver as new.
-  const seen = fromRevision === 0 ? source.seenRevision : 0;
-  try {
-    for await (const batch of source.channel.watch(request, { signal, timeoutMs: options.timeoutMs })) {
-      source.observeRevision(batch.revision);
-      for (const event of batch.events) {
-        if (signal.aborted) return;
-        if (event.record.modRevision > seen) yield convert(event);
+  const seen = given === 0 ? source.seenRevision : 0;
+  const atCall = given === 0 ? source.channel.startRevision?.(start, 'eventual', call) : undefined;
+  // Prevent an unhandled rejection if the watch is never iterated. Otherwise `next()` throws the error.
+  if (atCall instanceof Promise) atCall.catch(() => {});
+
+  return (async function* () {
+    try {
+      const revision = atCall instanceof Promise ? await atCall : atCall;
+      if (signal.aborted) return;
+      const fromRevision = revision === undefined ? given : Math.max(revision, seen) + 1;
+      for await (const batch of source.channel.watch({ ...request, fromRevision }, call)) {
+        source.observeRevision(batch.revision);
+        for (const event of batch.events) {
+          if (signal.aborted) return;
+          if (event.record.modRevision > seen) yield convert(event);
+        }
       }
+    } catch (error) {
+      if (!signal.aborted) throw error;
     }
-  } catch (error) {
-    if (!signal.aborted) throw error;
-  }
+  })();
 }

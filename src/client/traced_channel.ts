@@ -27,6 +27,7 @@ class TracedChannel implements Channel {
   readonly leases: Channel['leases'];
   readonly maintenance: Channel['maintenance'];
   readonly snapshot: NonNullable<Channel['snapshot']>;
+  readonly startRevision?: NonNullable<Channel['startRevision']>;
   readonly #channel: Channel;
   readonly #tracer: Tracer;
 
@@ -37,6 +38,7 @@ class TracedChannel implements Channel {
     this.auth = channel.auth;
     this.leases = channel.leases;
     this.maintenance = channel.maintenance;
+    if (channel.startRevision) this.startRevision = channel.startRevision.bind(channel);
     this.snapshot = (options) => {
       if (channel.snapshot === undefined) throw new KvError('UNSUPPORTED', 'this store gives no snapshots');
       return channel.snapshot(options);

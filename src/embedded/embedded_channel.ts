@@ -1,7 +1,7 @@
 /**
  * Implements `Channel` by calling an in-process service directly.
  *
- * Invariant: reads return copies, because the engine reuses its memory.
+ * Invariant: the caller owns every record, because the engine reuses its memory and watchers share events.
  */
 
 import { BatchQueue, watchBatches } from '../api/watch_batches.ts';
@@ -17,7 +17,7 @@ import {
 import type { StoreSnapshot } from '../client/types/snapshot_types.ts';
 import { KvError } from '../errors.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../foundation/slab.ts';
-import type { Command, CommandResult } from '../kv/model/command.ts';
+import type { Command, CommandResult, KvEvent } from '../kv/model/command.ts';
 import type { Timers } from '../ports.ts';
 import { copyRecord, copyWithValue, isBorrowed, type MaybePromise, type StoredRecord } from '../record.ts';
 import { INTERNAL_IDENTITY } from '../security/identity.ts';
@@ -136,11 +136,16 @@ export class EmbeddedChannel implements Channel {
     return { revision: snapshot.revision, ...head, chunks: chunksUntilAborted(chunks, options.signal) };
   }
 
+  startRevision(): number {
+    return this.#service.summary().revision;
+  }
+
   async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch> {
     const queue = new BatchQueue();
     this.#watches.add(queue);
     try {
-      yield* watchBatches(this.#service, request, TRUSTED, options.signal, queue);
+      for await (const batch of watchBatches(this.#service, request, TRUSTED, options.signal, queue))
+        yield { revision: batch.revision, events: batch.events.map(ownedEvent) };
     } finally {
       this.#watches.delete(queue);
     }
@@ -182,6 +187,10 @@ function trustedOptions(options: ChannelOptions): CallOptions {
 /** Returns true for the common case with no signal or timeout to enforce. */
 function hasNoSignalOrTimeout({ signal, timeoutMs }: ChannelOptions): boolean {
   return signal === undefined && timeoutMs === undefined;
+}
+
+function ownedEvent({ type, record, previous }: KvEvent): KvEvent {
+  return { type, record: copyRecord(record), previous: previous && copyRecord(previous) };
 }
 
 function ownedGet({ revision, record }: GetResponse): GetResponse {

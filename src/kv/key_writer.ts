@@ -127,7 +127,9 @@ export class KeyWriter {
       });
       this.events.push({ type: 'put', record, previous: this.eventsWithPrevious ? previous : undefined });
     }
-    return prevKv ? previous : undefined;
+    if (!prevKv || previous === undefined) return undefined;
+    // An embedded caller owns its result, and may change it before a watcher reads the event.
+    return isWatched ? copyRecord(previous) : previous;
   }
 
   /** Rewrites a key's value with a new expiry. Returns false without writing if the key does not exist. */
@@ -154,7 +156,8 @@ export class KeyWriter {
     if (victim.lease !== 0n) this.moveLeaseRow(victim.key, victim.lease, 0n, sub);
     if (this.onEvents === undefined || !this.isWatched(victim.key)) return;
     const record: StoredRecord = {
-      key: victim.key,
+      // The event shares no bytes with `victim`, which may become a caller's result.
+      key: new Uint8Array(victim.key),
       value: EMPTY_BYTES,
       modRevision: revision,
       createRevision: 0,
@@ -164,7 +167,8 @@ export class KeyWriter {
       lease: 0n,
       expiresAtMs: 0,
     };
-    this.events.push({ type: 'delete', record, previous: this.eventsWithPrevious ? victim : undefined });
+    const previous = this.eventsWithPrevious ? copyRecord(victim) : undefined;
+    this.events.push({ type: 'delete', record, previous });
   }
 
   /** Passes the completed command's events to `onEvents`. */

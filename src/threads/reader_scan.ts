@@ -71,10 +71,12 @@ function* iterateEntries(
   for (;;) {
     const page = client.scan({ ...request, limit: Math.min(recordsToRead(left), PAGE_RECORDS) }, timeoutMs);
     const records = select(page.records, left);
+    // Copy the key before the caller owns it.
+    const lastKey = page.records.at(-1)?.key;
+    const last = lastKey && new Uint8Array(lastKey);
     for (const record of records) yield toKeyEntry(record);
     left -= records.length;
-    const last = page.records.at(-1);
     if (!page.more || left === 0 || last === undefined) return;
-    request = reverse ? { ...request, end: last.key } : { ...request, start: keyAfter(last.key) };
+    request = reverse ? { ...request, end: last } : { ...request, start: keyAfter(last) };
   }
 }

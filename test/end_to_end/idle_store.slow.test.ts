@@ -36,6 +36,23 @@ test('a program that only opened a store ends', async () => {
   assert.is(await run(`await open({ memory: true, readers: 1 }); console.log('opened');`, path), 'opened\n');
 });
 
+test('a program ends without a warning when it never iterates its watches', async () => {
+  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
+  const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
+  const program = `
+    for (const store of [await open({ memory: true }), await connect({ endpoints: ['${node.endpoint}'] })]) {
+      store.watch({ prefix: '' });
+      store.watch({ fromRevision: -1 });
+      store.watch({ signal: AbortSignal.abort() });
+      store.election('office').observe();
+      await store.put('key', 'x');
+      store.watch({ key: 'key' });
+    }
+    console.log('done');`;
+  assert.is(await run(program, ''), 'done\n');
+  await node.command.stop();
+});
+
 test('it ends with work in the background, and nothing acknowledged is lost', async () => {
   const path = `${temporaryDirectory()}/store`;
   const program = `

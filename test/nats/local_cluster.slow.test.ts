@@ -29,6 +29,15 @@ if (requireBinaries(['nats-server']) !== undefined) {
     const byNats = await connect({ nats: { servers: [address] }, keys: 'utf8' });
     await byNats.put('a', '1');
     assert.is(Buffer.from((await byPort.get('a'))!).toString(), '1');
+    // Watches go to each node in turn, and a write to the leader must overtake none of them.
+    for (const store of [byNats, byPort]) {
+      for (let i = 0; i < 6; i++) {
+        const watch = store.watch({ key: 'w', signal: AbortSignal.timeout(20_000) })[Symbol.asyncIterator]();
+        const { revision } = await store.put('w', 'x');
+        assert.is((await watch.next()).value?.revision, revision);
+        await watch.return?.();
+      }
+    }
 
     signal(Number(pid), 'SIGKILL');
     await eventually('its death to be told', () =>

@@ -9,7 +9,7 @@
  */
 import { KvError } from '../../errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import { copyRecord } from '../../record.ts';
+import { copyRecord, keyAfter } from '../../record.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readGetResponse,
@@ -27,6 +27,7 @@ import type {
   GetResponse,
   RangeRequest,
   RangeResponse,
+  ReadLevel,
   ReadOptions,
   ScanPageRequest,
   ScanPageResponse,
@@ -75,6 +76,26 @@ export class TcpChannel implements Channel {
 
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
     return this.cluster.call(new RangeCall(request), options);
+  }
+
+  async startRevision(key: Uint8Array, level: ReadLevel, options: ChannelOptions): Promise<number> {
+    const { cluster } = this;
+    const calledAtMs = Math.floor(cluster.ports.clock.wallMs());
+    const wasConnected = cluster.endpoints.usable.length > 0;
+    const call = new RevisionCall(key, level, undefined);
+    const { revision } = await cluster.call(call, options);
+    if (wasConnected && call.attempts === 1) return revision;
+    // Other clients may have written during the outage, so go back to the time of the call.
+    try {
+      const past = await cluster.call(new RevisionCall(key, level, calledAtMs), options);
+      return Math.min(revision, past.revision);
+    } catch (error) {
+      if (!(error instanceof KvError) || error.retryable) throw error;
+      // A watch then fails with COMPACTED, unless its store has seen a later revision.
+      const compacted = Number(error.details['compactRevision']);
+      // Otherwise this machine's clock differs too much from the store's.
+      return compacted > 0 ? compacted - 1 : revision;
+    }
   }
 
   watch(request: WatchRequest, options: ChannelOptions): AsyncIterable<WatchBatch> {
@@ -207,5 +228,21 @@ class ScanCall extends ReadCall<ScanPageRequest, ScanPageResponse> {
   read(reader: ByteReader): ScanPageResponse {
     const page = readPage(reader);
     return { ...page, records: page.records.map((record) => copyRecord(record)) };
+  }
+}
+
+/** Reads only a revision. It prefers the leader at every level, because a follower may lag. */
+class RevisionCall extends ScanCall {
+  override readonly preferLeader = true;
+  attempts = 0;
+
+  constructor(start: Uint8Array, level: ReadLevel, atTimeMs: number | undefined) {
+    const page = { start, end: keyAfter(start), reverse: false, keysOnly: true, limit: 1, maxBytes: 1 };
+    super({ ...page, level, minRevision: 0, revision: 0, atTimeMs });
+  }
+
+  override write(writer: ByteWriter, timeoutMs: number): void {
+    this.attempts++;
+    super.write(writer, timeoutMs);
   }
 }

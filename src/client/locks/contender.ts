@@ -154,10 +154,10 @@ export class HeldEntry implements Held {
     this.#source = source;
     this.#releaser = releaser;
     this.entry = entry;
-    this.key = userKey(entry.key);
+    this.key = Buffer.from(userKey(entry.key));
     this.fence = entry.createRevision;
     this.lease = entry.lease;
-    this.held = { key: this.key, createRevision: entry.createRevision };
+    this.held = { key: Buffer.from(this.key), createRevision: entry.createRevision };
     this.#leaseEnded = AbortSignal.any([lease.signal]);
     const onLeaseEnded = (): void => this.#markLost(this.#leaseEnded.reason);
     this.#leaseEnded.addEventListener('abort', onLeaseEnded, { signal: this.#holding.signal });

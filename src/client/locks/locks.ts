@@ -1,4 +1,5 @@
 /** Implements the store's `lock` and `election` on top of a queue of contenders (recipes/lock_queue.ts). */
+
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import {
@@ -14,6 +15,7 @@ import { storedKeyOf } from '../requests/key_range.ts';
 import { withDeferredError } from '../requests/known_options.ts';
 import { type EntryCodec, type StoreLimits, valueBytes } from '../requests/operations.ts';
 import { OPTIONS } from '../requests/option_names.ts';
+import { streamSignal } from '../store_streams.ts';
 import type { ContendOptions, Election, ElectionLeader, Leadership, Lock } from '../types/lock_types.ts';
 import type { CallOptions, Key } from '../types/store_types.ts';
 import { type ContenderDeps, contend, type HeldEntry } from './contender.ts';
@@ -21,6 +23,7 @@ import { recipeStore } from './recipe_channel.ts';
 
 /** The length of the key suffix after the name: a slash and a signed hexadecimal lease id. */
 const ENTRY_SUFFIX_BYTES = 18;
+const LATEST_REVISION = 0;
 const NO_BYTES = new Uint8Array(0);
 const NO_OPTIONS: CallOptions = {};
 
@@ -75,17 +78,24 @@ export class QueueElection<In, Out> implements Election<In, Out> {
   }
 
   observe(options = NO_OPTIONS, extra?: unknown): AsyncIterable<ElectionLeader<Out>> {
-    return withDeferredError(() => this.#observe(OPTIONS.observe.check(options, this.#limits.strict, extra)));
+    return withDeferredError(() => {
+      const { source } = this.#deps;
+      const signal = streamSignal(source, OPTIONS.observe.check(options, this.#limits.strict, extra).signal);
+      source.checkOpen();
+      const atCall = source.channel.startRevision?.(this.#queue.start, 'linearizable', { signal });
+      // After a failure the observer starts at the latest revision, and retries or throws there.
+      const start = Promise.resolve(atCall).catch(() => LATEST_REVISION);
+      return this.#observe(start, signal);
+    });
   }
 
-  async *#observe({ signal: given }: CallOptions): AsyncGenerator<ElectionLeader<Out>, void, undefined> {
-    const { source } = this.#deps;
-    source.checkOpen();
-    const { signal: closed } = source.closeController;
-    const signal = given === undefined ? closed : AbortSignal.any([given, closed]);
-    for await (const record of observeLeader(recipeStore(source, { signal }), this.#queue, signal)) {
+  async *#observe(
+    atCall: Promise<number | undefined>,
+    signal: AbortSignal,
+  ): AsyncGenerator<ElectionLeader<Out>, void, undefined> {
+    const store = recipeStore(this.#deps.source, { signal });
+    for await (const record of observeLeader(store, this.#queue, signal, await atCall))
       yield this.#toLeader(record);
-    }
   }
 
   async #proclaim(held: HeldEntry, value: In, options: CallOptions): Promise<void> {
@@ -99,13 +109,15 @@ export class QueueElection<In, Out> implements Election<In, Out> {
   }
 
   #encodeValue(value: In): Uint8Array {
-    return valueBytes(value, this.#form, this.#limits);
+    // Copy the value: the caller may reuse its buffer while the campaign waits.
+    return new Uint8Array(valueBytes(value, this.#form, this.#limits));
   }
 
   #toLeader(record: StoredRecord): ElectionLeader<Out> {
     return {
-      key: userKey(record.key),
-      value: this.#form.decode(record.value),
+      // Copy the key, which the observer goes on to watch.
+      key: new Uint8Array(userKey(record.key)),
+      value: this.#form.decode(record.value, record.key),
       fence: record.createRevision,
       revision: record.modRevision,
       lease: record.lease,

@@ -27,7 +27,8 @@ export interface StoreLimits {
 /** Converts a store's values to and from bytes, and its stored keys to the caller's key type. */
 export interface EntryCodec<In, Out, K = Uint8Array> {
   encode(value: In): Uint8Array | string;
-  decode(bytes: Uint8Array): Out;
+  /** @param storedKey Named in errors. */
+  decode(bytes: Uint8Array, storedKey: Uint8Array): Out;
   key(stored: Uint8Array): K;
 }
 
@@ -215,7 +216,7 @@ export function valueBytes<In>(
 export function entryOf<Out, K>(record: StoredRecord, form: EntryCodec<never, Out, K>): KeyEntry<Out, K> {
   return {
     key: form.key(record.key),
-    value: form.decode(record.value),
+    value: form.decode(record.value, record.key),
     createRevision: record.createRevision,
     modRevision: record.modRevision,
     version: record.version,

@@ -198,7 +198,7 @@ function comparedKeys(
 
 /**
  * Builds the public response to a transaction, decoding its values.
- * @throws KvError PROTOCOL if the result does not match `request`
+ * @throws KvError with `maybeApplied`: PROTOCOL if the result does not match `request`, or a decoding error
  */
 export function txnResponse<Out, K>(
   request: TxnRequest<unknown>,
@@ -206,7 +206,15 @@ export function txnResponse<Out, K>(
   form: EntryCodec<never, Out, K>,
 ): TxnResponse<Out, K> {
   const { succeeded, revision } = result;
-  return { succeeded, revision, results: txnResults(request, result, form) };
+  try {
+    return { succeeded, revision, results: txnResults(request, result, form) };
+  } catch (error) {
+    if (!(error instanceof KvError) || error.maybeApplied) throw error;
+    // A caller that took this for a rejection would apply the transaction twice.
+    const message = `the transaction ran at revision ${revision}, but ${error.message}`;
+    const details = { ...error.details, succeeded, revision };
+    throw new KvError(error.code, message, { maybeApplied: true, details, cause: error.cause });
+  }
 }
 
 function txnResults<Out, K>(

@@ -2,11 +2,15 @@
  * Makes retried writes safe: wraps a channel that may send a write twice, and gives each write a session and
  * a sequence number. The store above it knows nothing of sessions.
  *
- * Invariant: after a session expires, only a write that was certainly not applied is sent again.
+ * Invariants:
+ * - After a session expires, only a write that was certainly not applied is sent again.
+ * - A write waits for the start revisions requested before it, which it could otherwise overtake.
  */
+
 import { KvError } from '../../errors.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
 import type { Ports } from '../../ports.ts';
+import type { MaybePromise } from '../../record.ts';
 import { encodeCommand, encodePut } from '../../wire/commands/command_codec.ts';
 import { hasEmptyWriteId, withWriteId } from '../../wire/commands/write_id_stamp.ts';
 import { cancelled, waitUntil } from '../requests/deadline.ts';
@@ -42,6 +46,9 @@ export function withSessions(channel: Channel, options: SessionOptions): Channel
     scan: (request, call) => channel.scan(request, call),
     range: (request, call) => channel.range(request, call),
     watch: (request, call) => channel.watch(request, call),
+    ...(channel.startRevision && {
+      startRevision: (...call) => writer.holdWritesFor(channel.startRevision!(...call)),
+    }),
     ...(channel.snapshot && { snapshot: channel.snapshot.bind(channel) }),
     close: () => writer.close(),
   };
@@ -52,6 +59,8 @@ class SessionWriter {
   readonly #ports: Ports;
   readonly #timeoutMs: number;
   readonly #session: WriteSession;
+  /** Resolves when no start revision that was requested so far is pending. */
+  #hold: Promise<void> | undefined;
 
   constructor(
     channel: Channel,
@@ -65,7 +74,7 @@ class SessionWriter {
 
   write(command: Uint8Array, options: ChannelOptions): ReturnType<Channel['write']> {
     if (!hasEmptyWriteId(command)) return this.#channel.write(command, options);
-    const id = this.#session.tryBegin();
+    const id = this.#hold === undefined ? this.#session.tryBegin() : undefined;
     if (id === undefined) return this.#writeWhenReady(command, options);
     return this.#attempt(id, () => withWriteId(command, id), options, true);
   }
@@ -77,11 +86,19 @@ class SessionWriter {
     ttlMs: number,
     options: ChannelOptions,
   ): Promise<CommandResult> | undefined {
-    const id = this.#session.tryBegin();
+    const id = this.#hold === undefined ? this.#session.tryBegin() : undefined;
     if (id === undefined) return undefined;
     const encode = (): Uint8Array =>
       encodePut(key, value, ttlMs, id.session, id.sequence, id.acknowledgedBelow);
     return this.#attempt(id, encode, options, true);
+  }
+
+  holdWritesFor(revision: MaybePromise<number>): MaybePromise<number> {
+    const hold = Promise.allSettled([this.#hold, revision]).then(() => {
+      if (this.#hold === hold) this.#hold = undefined;
+    });
+    this.#hold = hold;
+    return revision;
   }
 
   async close(): Promise<void> {
@@ -130,6 +147,10 @@ class SessionWriter {
     const session = this.#session;
     const { clock } = this.#ports;
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? this.#timeoutMs);
+    if (this.#hold !== undefined) {
+      const message = 'the write was not sent: no node answered the watch that was opened before it';
+      await waitUntil(this.#hold, deadlineMs, options.signal, this.#ports, message);
+    }
     for (let expiries = 0; ; ) {
       if (options.signal?.aborted) throw cancelled(false);
       const id = session.tryBegin();

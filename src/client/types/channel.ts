@@ -26,6 +26,7 @@ import type {
   GetResponse,
   RangeRequest,
   RangeResponse,
+  ReadLevel,
   ScanPageRequest,
   ScanPageResponse,
   WatchBatch,
@@ -112,6 +113,12 @@ export interface Channel {
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse>;
   /** Reads a whole range in one response. */
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse>;
+  /**
+   * Returns the store's revision at this call, after which a stream of changes starts. Every later write on
+   * this channel gets a higher one. Without this method, a stream starts where it first reaches a node.
+   * @param key A stored key that the caller may read.
+   */
+  startRevision?(key: Uint8Array, level: ReadLevel, options: ChannelOptions): MaybePromise<number>;
   /**
    * Yields batches until the signal aborts, reconnecting without gaps or duplicates. Otherwise ends only by
    * throwing.

@@ -76,8 +76,8 @@ export interface Election<In, Out> {
   /** Returns the current leader, or undefined if there is none. */
   leader(options?: CallOptions): Promise<ElectionLeader<Out> | undefined>;
   /**
-   * Yields the current leader, then each change of leader or value. Short-lived leaders may be skipped. Ends
-   * when the signal aborts or the store closes.
+   * Yields the leader at the time of this call, then each change of leader or value. Past leaders may be
+   * skipped after a compaction or an outage. Ends when the signal aborts or the store closes.
    */
   observe(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<ElectionLeader<Out>>;
 }

@@ -331,8 +331,8 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
   ): Promise<{ readonly revision: number }>;
   txn(request: TxnRequest<In>, options?: CallOptions): Promise<TxnResponse<Out, K>>;
   /**
-   * Yields events in order, without gaps or duplicates, across reconnects. Ends only when the signal aborts,
-   * the store closes or an error occurs.
+   * Yields the changes after this call in order, without gaps or duplicates, across reconnects. Ends only
+   * when the signal aborts, the store closes or an error occurs.
    */
   watch(options?: WatchOptions): AsyncIterable<WatchEvent<Out, K>>;
   /** Resets a key's TTL, where 0 removes the expiry. Returns false if the key does not exist. */

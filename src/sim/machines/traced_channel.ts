@@ -32,6 +32,7 @@ export class TracedChannel implements Channel {
   readonly needsSession: boolean;
   readonly auth: AuthCalls | undefined;
   readonly leases: LeaseCalls | undefined;
+  readonly startRevision?: NonNullable<Channel['startRevision']>;
   readonly #inner: Channel;
   readonly #trace: Trace;
   readonly #lane: Lane;
@@ -42,6 +43,7 @@ export class TracedChannel implements Channel {
     this.needsSession = inner.needsSession;
     this.auth = inner.auth;
     this.leases = inner.leases;
+    if (inner.startRevision) this.startRevision = inner.startRevision.bind(inner);
     this.#trace = trace;
     this.#lane = lane;
   }
