@@ -303,8 +303,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return acquireLock(this.contenderDeps(), this.core.limits, name, options, extra);
   }
 
-  election(name: Key, options = NO_OPTIONS): Election<In, Out> {
-    OPTIONS.election.check(options, this.core.limits.strict);
+  election(name: Key, options = NO_OPTIONS, extra?: unknown): Election<In, Out> {
+    OPTIONS.election.check(options, this.core.limits.strict, extra);
     return new QueueElection(this.contenderDeps(), this.core.limits, name, this.form);
   }
 

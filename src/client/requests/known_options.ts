@@ -39,6 +39,8 @@ export class KnownOptions<T extends object = object> {
   readonly names: readonly string[];
   readonly #call: string;
   readonly #rules: ReadonlyMap<string, ValueRule>;
+  /** In the order of `names`. */
+  readonly #ruleList: readonly ValueRule[];
 
   /**
    * @param call The call's name in messages.
@@ -48,6 +50,7 @@ export class KnownOptions<T extends object = object> {
     this.#call = call;
     this.#rules = new Map(Array.isArray(rules) ? rules.map((name) => [name, ANY]) : Object.entries(rules));
     this.names = [...this.#rules.keys()];
+    this.#ruleList = [...this.#rules.values()];
   }
 
   /**
@@ -83,11 +86,15 @@ export class KnownOptions<T extends object = object> {
     }
   }
 
+  /** Runs for every operation of a batch. Names compare by identity, so a loop is faster than the map. */
   #isPlainAndValid(options: object): boolean {
     if (Object.getPrototypeOf(options) !== Object.prototype) return false;
+    const { names } = this;
     let count = 0;
     for (const name in options) {
-      const rule = this.#rules.get(name);
+      let at = 0;
+      while (at < names.length && names[at] !== name) at++;
+      const rule = this.#ruleList[at];
       if (rule === undefined || (rule !== ANY && !isAllowed(rule, Reflect.get(options, name)))) return false;
       count++;
     }

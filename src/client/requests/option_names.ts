@@ -55,7 +55,12 @@ const FILTERS: Rules<RevisionFilters> = {
   ...{ minCreateRevision: ANY, maxCreateRevision: ANY },
 };
 const ORDER = { reverse: FLAG, sortOrder: ANY, sortTarget: ANY, keysOnly: FLAG };
-export const SCAN_VIEW: Rules<ScanView> = { limit: ANY, ...ORDER, sortTarget: oneOf('key'), ...FILTERS };
+export const SCAN_VIEW: Rules<ScanView & Pick<RangeView, 'sortTarget'>> = {
+  limit: ANY,
+  ...ORDER,
+  sortTarget: oneOf('key'),
+  ...FILTERS,
+};
 const TOTALS = { withTotal: FLAG, counted: FLAG, countOnly: FLAG };
 const VIEW: Rules<RangeView> = { limit: ANY, ...ORDER, ...TOTALS, ...FILTERS };
 

@@ -67,21 +67,19 @@ export interface RevisionFilters {
   readonly minCreateRevision?: number | undefined;
   readonly maxCreateRevision?: number | undefined;
 }
-/** Options that shape a scan. Filters apply before the limit. */
+/** Options that shape a scan, which is always in key order. Filters apply before the limit. */
 export interface ScanView extends RevisionFilters {
   readonly limit?: number | undefined;
   /** An alias of `sortOrder: 'descend'`. */
   readonly reverse?: boolean | undefined;
   /** Default: ascend. */
   readonly sortOrder?: 'ascend' | 'descend' | undefined;
-  /** A scan is always in key order. `range` sorts by other fields. */
-  readonly sortTarget?: 'key' | undefined;
   /** Omits values from the entries. */
   readonly keysOnly?: boolean | undefined;
 }
 export interface ScanOptions extends ReadCallOptions, KeySelection, ScanView {}
 /** Options that shape a range result. Filters apply first, then the sort, then the limit. */
-export interface RangeView extends Omit<ScanView, 'sortTarget'> {
+export interface RangeView extends ScanView {
   /** The maximum number of entries, at least 1. */
   readonly limit?: number | undefined;
   /** The field to sort by. Defaults to the key, which also breaks ties. */

@@ -1,0 +1,137 @@
+/** Tests the options of `open`, `connect`, `startServer` and of what only an embedded store has. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { get } from 'node:http';
+import { connect as connectHttp2 } from 'node:http2';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { connect, jsonCodec, open, type Server, silentLogger, startServer } from '../../../src/index.ts';
+import { tracing } from '../../../src/otel.ts';
+import { rejects } from '../../outcomes.ts';
+import { test } from '../../suite.ts';
+import { knownWords, namesOf, ownName, WORDS, warningsOf } from './words.ts';
+import { fill } from './world.ts';
+
+const path = mkdtempSync(join(tmpdir(), 'kvorum-options-'));
+let server: Server;
+let endpoints: string[];
+
+test.before(async () => {
+  const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
+  server = await startServer({ path, config, logger: silentLogger, strict: true });
+  await server.whenLed(10_000);
+  endpoints = [server.clientAddress];
+});
+test.after(async () => {
+  await server.stop();
+  rmSync(path, { recursive: true });
+});
+
+test('an entry point knows the names of its type and refuses all other words', async () => {
+  const start = (more: object) => startServer({ path, logger: silentLogger, strict: true, ...more });
+  const dial = (more: object) => connect({ strict: true, ...more });
+  const sites: readonly [call: (options: never) => unknown, names: readonly string[]][] = [
+    [(options: object) => open({ strict: true, ...options }), [...namesOf('OpenOptions'), 'keys', 'codec']],
+    [dial, [...namesOf('ConnectOptions'), 'keys', 'codec']],
+    [(tls) => dial({ endpoints, tls }), namesOf('TlsOptions')],
+    [(nats) => dial({ nats }), [...namesOf('NatsOptions'), ...namesOf('NatsConnectOptions')]],
+    [start, namesOf('ServerOptions')],
+    [(founders) => start({ founders }), namesOf('Founders')],
+    [(member) => start({ founders: { members: [member] } }), ['id', 'peerAddress', 'clientAddress']],
+    [(joinAs) => start({ joinAs }), ['tls', 'user', 'password']],
+  ];
+  for (const [call, names] of sites) {
+    const known = await knownWords((options) => call(options as never), {}, [
+      ...new Set([...WORDS, ...names]),
+    ]);
+    assert.equal(known.sort(), names.toSorted());
+    await rejects(() => call({ [ownName()]: 1 } as never), 'INVALID_ARGUMENT');
+  }
+  assert.equal((await knownWords(tracing)).sort(), ['keys', 'tracerProvider']);
+});
+
+test('an entry point refuses a second argument, a value of the wrong kind and TLS that it would not use', async () => {
+  const calls: readonly [entry: (...args: never[]) => unknown, ...args: unknown[]][] = [
+    [open, { memory: true }, { readers: 1 }],
+    [open, { memory: 'false' }],
+    [open, { memory: true, codec: 'json' }],
+    [connect, { endpoints }, { user: 'u' }],
+    [connect, endpoints],
+    [connect, { endpoints, tls: 'ca.pem' }],
+    [connect, { nats: { servers: endpoints }, tls: true }],
+    [startServer, { path, logger: silentLogger }, {}],
+  ];
+  for (const [entry, ...args] of calls)
+    await rejects(() => Reflect.apply(entry, undefined, args), 'INVALID_ARGUMENT');
+});
+
+test('open converts values with its codec, in getMany too', async () => {
+  await using store = await open({ memory: true, keys: 'utf8', codec: jsonCodec<{ n: number }>() });
+  await store.put('a', { n: 1 });
+  assert.equal(
+    (await store.range()).entries.map(({ key, value }) => [key, value.n]),
+    [['a', 1]],
+  );
+  assert.equal(await store.getMany(['a', 'b']), [{ n: 1 }, undefined]);
+  assert.equal(store.readers, []);
+  assert.equal((await knownWords((options) => store.getMany([], options))).sort(), ['signal', 'timeoutMs']);
+  await rejects(store.getMany(['a'], { signal: AbortSignal.abort() }), 'CANCELLED');
+  await rejects(store.getMany('a' as never), 'INVALID_ARGUMENT');
+});
+
+test('a reader thread honours or refuses every word, and is strict when its store is', async () => {
+  await using store = await open({ memory: true, readers: 1, strict: true });
+  await fill(store);
+  assert.is(await store.readers[0]!.run(new URL('./reader_table.js', import.meta.url)), 11);
+});
+
+test('strict reaches the views of a client and the requests to a server', async () => {
+  const own = { [ownName()]: 1, timeoutMs: 5_000 };
+  await using strict = await connect({ endpoints, strict: true, keys: 'utf8', codec: jsonCodec<number>() });
+  await rejects(strict.put('a', 1, own), 'INVALID_ARGUMENT');
+  await using lenient = await connect({ endpoints });
+  const warnings = await warningsOf(async () => {
+    await lenient.put('a', '2', own);
+    await lenient.get('a', own);
+  });
+  assert.is(warnings.length, 1, 'one warning for each name');
+  assert.is(await strict.get('a'), 2);
+  const base = `http://${server.clientAddress}`;
+  assert.is((await fetch(`${base}/v1/kv/a?${ownName()}=1`)).status, 400);
+  const body = JSON.stringify({ key: 'YQ==', [ownName()]: 1 });
+  assert.is((await fetch(`${base}/v3/kv/range`, { method: 'POST', body })).status, 400);
+});
+
+test('serves a target in absolute form, PowerShell by any host name, and its own origin over HTTP/2', async () => {
+  const base = `http://${server.clientAddress}`;
+  const statusOf = (target: string, headers = {}): Promise<number | undefined> =>
+    new Promise((resolve, reject) => {
+      get(base, { path: target, headers }, (answer) => resolve(answer.resume().statusCode)).on(
+        'error',
+        reject,
+      );
+    });
+  assert.is(await statusOf(`${base}/v1/status`), 200);
+  const agent = (name: string) => ({
+    host: 'store.example',
+    'user-agent': `Mozilla/5.0 (Windows NT 10.0) ${name}`,
+  });
+  assert.is(await statusOf('/v1/status', agent('WindowsPowerShell/5.1')), 200);
+  assert.is(await statusOf('/v1/status', agent('Firefox/130.0')), 403);
+  assert.is(await statusOf(`${base}/v1/status`, agent('Firefox/130.0')), 200, 'the target replaces Host');
+  const session = connectHttp2(base);
+  const stream = session.request({ ':path': '/v1/status', origin: base }).end();
+  const status = await new Promise((resolve) => stream.on('response', (head) => resolve(head[':status'])));
+  session.destroy();
+  assert.is(status, 200);
+});
+
+test('stops warning after a thousand names, and says so', async () => {
+  await using store = await open({ memory: true });
+  const names = Object.fromEntries(Array.from({ length: 1_100 }, () => [ownName(), 1]));
+  const warnings = await warningsOf(() => store.get('a', names));
+  assert.ok(warnings.length <= 1_000);
+  assert.match(warnings.at(-1)!, 'no more than 1000 names are reported');
+});
+
+test.run();

@@ -1,0 +1,272 @@
+/**
+ * Crosses every REST route, JSON call over NATS and path of etcd's JSON gateway with every option name. Each
+ * name has an effect, is refused, or is warned of. The routes come from the servers' own tables.
+ */
+import * as assert from 'uvu/assert';
+import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway/paths.ts';
+import { jsonRequest } from '../../../src/api/nats/json_request.ts';
+import { ROUTE_BY_CALL } from '../../../src/api/nats/json_routes.ts';
+import { ROUTES } from '../../../src/api/rest/routes.ts';
+import type { Route } from '../../../src/api/rest/routing/route.ts';
+import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
+import type { Store } from '../../../src/client/types/store_types.ts';
+import type { BusMessage } from '../../../src/nats/bus.ts';
+import { codeOf, codeOfSync, failureOf, rejects } from '../../outcomes.ts';
+import { test } from '../../suite.ts';
+import { until } from '../../waiting.ts';
+import { crossSite } from './crossing.ts';
+import { httpOf, type Send } from './http_in_process.ts';
+import { BODY_SITES } from './sites.ts';
+import { knownWords, ownName, PUBLIC_NAMES, WORDS, warningsOf } from './words.ts';
+import { LEASE, startWorld, type World } from './world.ts';
+
+type Query = Readonly<Record<string, string | undefined>>;
+
+const base64 = (text: string): string => Buffer.from(text).toString('base64');
+const IN_PATH: Query = { key: 'p/1', lease: '7', name: 'e', id: '99', session: '99' };
+const SAMPLES: Query = {
+  ...{ key: 'z', prefix: 'p/', start: 'p/2', end: 'p/2', level: 'eventual', revision: '3', at: '1' },
+  ...{
+    keyBase64: base64('z'),
+    prefixBase64: base64('p/'),
+    startBase64: base64('p/2'),
+    endBase64: base64('p/2'),
+  },
+  ...{ limit: '2', reverse: 'true', keysOnly: '', cursor: `8.${base64('\u0001p/2').replaceAll('=', '')}` },
+  ...{ ttl: '90s', lease: '7', id: '9', from: '8', previous: '1', physical: '1', to: '1' },
+  ...{ maxBytes: '1000', maxKeys: '1000', maxRequestsPerSecond: '1000' },
+};
+/** What a route needs in any case. */
+const BASES: Readonly<Record<string, Query>> = {
+  'HEAD /v1/kv': { key: 'p/1' },
+  'PUT /v1/kv': { key: 'p/1' },
+  'DELETE /v1/kv': { key: 'p/1' },
+  'GET /v1/watch': { from: '2' },
+  'POST /v1/leases': { ttl: '60s' },
+  'DELETE /v1/locks/{name}': { lease: '8' },
+  'PUT /v1/elections/{name}': { lease: '8' },
+  'DELETE /v1/elections/{name}': { lease: '8' },
+  'POST /v1/compact': { revision: '2' },
+  'PUT /v1/quotas': { prefix: 'q' },
+  'DELETE /v1/quotas': { prefix: 'q' },
+};
+
+const nameOf = ({ method, path }: Route): string => `${method} ${path}`;
+
+function urlOf(route: Route, query: object, inPath = IN_PATH): string {
+  const given = Object.entries(query).filter(([, value]) => value !== undefined);
+  return `${route.path.replace(/\{(\w+)\}/, (_, name: string) => inPath[name]!)}?${new URLSearchParams(given)}`;
+}
+
+/** Describes the answer to a request and the state after it. */
+async function observed(route: Route, query: Query): Promise<string> {
+  await using world = await startWorld();
+  using http = httpOf(world);
+  const { store } = world;
+  await http.send('POST', '/v1/elections/e?lease=7');
+  if (nameOf(route) === 'DELETE /v1/quotas') await store.maintenance.setQuota('p/', { maxKeys: 9 });
+  const name = route.method === 'POST' && query['wait'] === undefined ? 'free' : 'e';
+  return await world.observe(async () => {
+    const answer = await http.send(route.method, urlOf(route, query, { ...IN_PATH, name }));
+    if (route.path === '/v1/watch') await until(() => answer.text.includes('data:'));
+    const lease = route.method === 'POST' ? /"lease":"(\w+)"/.exec(answer.text)?.[1] : undefined;
+    if (lease === undefined) return answer.text;
+    // The store chooses lease ids at random.
+    const { ttlMs } = JSON.parse((await http.send('GET', `/v1/leases/${lease}`)).text);
+    await http.send('DELETE', `/v1/leases/${lease}`);
+    return [ttlMs, lease === SAMPLES['id']];
+  });
+}
+
+for (const route of ROUTES)
+  test(`${nameOf(route)} honours, refuses or warns of every parameter`, async () => {
+    await using world = await startWorld();
+    using http = httpOf(world);
+    const names = Object.keys(route.parameters.query);
+    const base = BASES[nameOf(route)] ?? {};
+    const send = (query: object, body?: string): Promise<unknown> =>
+      http.send(route.method, urlOf(route, { ...base, ...query }), { body });
+    const known = await knownWords(send, {}, [...new Set([...WORDS, ...names])]);
+    assert.equal(known.sort(), [...names, 'strict'].sort());
+    if (route.body === undefined && route.bytes === undefined) {
+      assert.equal(await knownWords((fields) => send({}, JSON.stringify(fields)), {}, PUBLIC_NAMES), []);
+      await rejects(send({}, 'ttl=5s'), 'INVALID_ARGUMENT');
+    }
+    const own = { [ownName()]: '1' };
+    assert.match((await failureOf(send({ ...own, strict: '1' }))).message, 'knows no applicationField');
+    assert.is((await warningsOf(() => codeOf(send(own)))).length, 1);
+
+    if (names.length === 0) return;
+    const plain = await observed(route, base);
+    assert.is(await observed(route, { ...base, ...own }), plain);
+    for (const name of names) {
+      assert.ok(synonymsOf(name), `${name} is not in the vocabulary`);
+      assert.match(
+        (await failureOf(http.send(route.method, `${urlOf(route, { [name]: '1' })}&${name}=0`))).message,
+        'twice',
+      );
+      if (name === 'wait') {
+        assert.match(await observed(route, { wait: '0' }), /^TIMEOUT/);
+        continue;
+      }
+      assert.type(SAMPLES[name], 'string', `${name} needs a sample`);
+      const result = await observed(route, {
+        ...base,
+        [name.replace('Base64', '')]: undefined,
+        [name]: SAMPLES[name],
+      });
+      assert.ok(!result.startsWith('INVALID_ARGUMENT') && result !== plain, `${name} has no effect`);
+    }
+  });
+
+const post = async (send: Send, path: string, body: object): Promise<string> => {
+  const text = JSON.stringify(body, (_, value: unknown) =>
+    typeof value === 'bigint' ? value.toString(16) : value,
+  );
+  return (await send('POST', path, { body: text })).text;
+};
+
+function restStore(world: World): Store {
+  const { send } = httpOf(world);
+  return Object.assign(Object.create(null), {
+    txn: (request: object) => post(send, '/v1/txn', request),
+    batch: (operations: object) => post(send, '/v1/batch', { operations }),
+  });
+}
+
+for (const site of BODY_SITES)
+  test(`the JSON of ${site.name} honours, refuses or warns of every word`, () =>
+    crossSite(site, restStore, (name) => !name.endsWith('Encoding')));
+
+test('decodes every field of a selection that is marked as base64', async () => {
+  await using world = await startWorld();
+  const { send } = httpOf(world);
+  const range = (fields: object): Promise<string> =>
+    post(send, '/v1/txn', { then: [{ type: 'range', ...fields }] });
+  for (const name of ['key', 'prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'])
+    assert.is(
+      await range({ [name]: base64('p/2'), [`${name}Encoding`]: 'base64' }),
+      await range({ [name]: 'p/2' }),
+    );
+  await rejects(range({ valueEncoding: 'hex' }), 'INVALID_ARGUMENT');
+});
+
+test('the other JSON bodies refuse every word that they do not know', async () => {
+  await using world = await startWorld();
+  const { send } = httpOf(world);
+  const addresses = { peerAddress: '127.0.0.1:1', clientAddress: '127.0.0.1:2' };
+  const bodies: Readonly<Record<string, object>> = {
+    'POST /v1/txn': { compare: [], then: [], else: [] },
+    'POST /v1/batch': { operations: [] },
+    'POST /v1/increment': { key: 'n', by: 1, ttlMs: 0 },
+    'POST /v1/members': addresses,
+    'PUT /v1/members/{id}': addresses,
+  };
+  const routes = ROUTES.filter(({ body }) => body !== undefined);
+  assert.equal(routes.map(nameOf), Object.keys(bodies));
+  for (const route of routes) {
+    const body = bodies[nameOf(route)]!;
+    for (const word of WORDS.filter((one) => !(one in body)))
+      await rejects(
+        send(route.method, urlOf(route, {}), { body: JSON.stringify({ ...body, [word]: 'x' }) }),
+        'INVALID_ARGUMENT',
+      );
+  }
+});
+
+test('a JSON call over NATS passes a field to its route or refuses it', () => {
+  for (const [call, route] of ROUTE_BY_CALL) {
+    for (const word of WORDS) {
+      const message = { data: Buffer.from(JSON.stringify({ [word]: 'sample' })) } as unknown as BusMessage;
+      const convert = () => jsonRequest(route, message, undefined);
+      if (codeOfSync(convert) === 'INVALID_ARGUMENT') continue;
+      const { path, request } = convert();
+      assert.match(`${[...path]} ${request.query} ${request.body}`, 'sample', `${word} of ${call}`);
+    }
+  }
+});
+
+test("etcd's JSON gateway knows the fields of a message, and refuses or warns of all others", async () => {
+  await using world = await startWorld();
+  using http = httpOf(world);
+  for (const [path, method] of Object.entries(GATEWAY_PATHS)) {
+    const fields = http.methods.get(method)!.request.fields.map(({ name }) => name);
+    const isField = (word: string): boolean =>
+      fields.some(
+        (name) => name === word || name.replace(/_(\w)/g, (_, next: string) => next.toUpperCase()) === word,
+      );
+    const others = WORDS.filter((word) => !isField(word));
+    assert.equal(await knownWords((body) => post(http.send, `/v3/${path}`, body), {}, others), [], path);
+    await rejects(post(http.send, `/v3/${path}?prefix=true`, {}), 'INVALID_ARGUMENT');
+  }
+  const put = { key: base64('a'), value: base64('2') };
+  const nested = (more: object): object => ({ success: [{ request_put: { ...put, ...more } }] });
+  assert.match((await failureOf(post(http.send, '/v3/kv/txn', nested({ ttl: 5 })))).message, 'knows no ttl');
+  assert.is((await warningsOf(() => post(http.send, '/v3/kv/txn', nested({ [ownName()]: 1 })))).length, 1);
+  assert.is(Buffer.from((await world.store.get('a'))!).toString(), '2');
+  await using strict = await startWorld(true);
+  await rejects(post(httpOf(strict).send, '/v3/kv/txn', nested({ [ownName()]: 1 })), 'INVALID_ARGUMENT');
+});
+
+test('refuses a request when a part of it would be dropped or misread', async () => {
+  await using world = await startWorld();
+  const { send } = httpOf(world);
+  const before = await world.observe(() => undefined);
+  const put = `{"key":"YQ==","value":"Mg=="}`;
+  const many = JSON.stringify(
+    Object.fromEntries(
+      Array.from({ length: 10_001 }, (_, at) => [`applicationField${at % 2}${'x'.repeat(64)}${at}`, 1]),
+    ),
+  );
+  const requests: readonly [says: string, ...Parameters<Send>][] = [
+    ['remove key or end', 'GET', '/v1/kv?key=a&end=z'],
+    ['remove key or limit', 'GET', '/v1/kv?key=a&limit=5'],
+    ['remove key or prefix', 'GET', '/v1/watch?key=a&prefix=p'],
+    ['either key or keyBase64', 'DELETE', '/v1/kv?key=a&keyBase64=eg'],
+    ['either prefix or prefixBase64', 'PUT', '/v1/quotas?prefix=a&prefixBase64=eg'],
+    ['reverse is "maybe"', 'GET', '/v1/kv?reverse=maybe'],
+    ['cursor is of another range', 'GET', `/v1/kv?prefix=z&cursor=${SAMPLES['cursor']}`],
+    ['the cursor is of 8', 'GET', `/v1/kv?revision=3&cursor=${SAMPLES['cursor']}`],
+    ['not percent-encoded UTF-8', 'PUT', '/v1/kv?key=%FF'],
+    ['beyond ASCII', 'PUT', '/v1/kv/\u00c3\u00a4'],
+    ['no content-range header', 'PUT', '/v1/kv/a', { headers: { 'content-range': 'bytes 5-9/10' } }],
+    ['no if-unmodified-since header', 'DELETE', '/v1/kv/a', { headers: { 'if-unmodified-since': 'x' } }],
+    ['no if-match header', 'POST', '/v1/increment', { headers: { 'if-match': '"1"' }, body: '{"key":"a"}' }],
+    ['no JSON', 'POST', '/v1/increment', { body: Buffer.from('{"key":"\u00ff"}', 'latin1') }],
+    ['half a character', 'POST', '/v1/increment', { body: '{"key":"\\ud800"}' }],
+    ['knows no content', 'DELETE', '/v1/kv/a?strict', { body: 'text' }],
+    ['too many messages', 'POST', '/v3/kv/put', { body: `${put}\n${put}` }],
+    [
+      'not together with range_end',
+      'POST',
+      '/v3/kv/range',
+      { body: '{"range_end":"YQ==","rangeEnd":"eg=="}' },
+    ],
+    [
+      'not together with version',
+      'POST',
+      '/v3/kv/txn',
+      { body: '{"compare":[{"version":1,"value":"eg=="}]}' },
+    ],
+    ['unknown fields', 'POST', '/v3/kv/put', { body: many }],
+  ];
+  await warningsOf(async () => {
+    for (const [says, ...request] of requests)
+      assert.match((await rejects(send(...request), 'INVALID_ARGUMENT')).message, says);
+  });
+  assert.is(await world.observe(() => undefined), before);
+});
+
+test('reads a flag in any letter case, a plus in base64, an encoded U+FFFD and a repeated equal value', async () => {
+  await using world = await startWorld();
+  const { send } = httpOf(world);
+  const firstKey = async (query: string): Promise<string> =>
+    JSON.parse((await send('GET', `/v1/kv?${query}`)).text).entries[0].key;
+  assert.equal([await firstKey('reverse=False'), await firstKey('reverse=True&reverse=True')], ['a', 'z']);
+  await send('PUT', '/v1/kv?keyBase64=fn5+&lease=7', { body: 'plus' });
+  assert.is((await world.store.getEntry('~~~'))?.lease, LEASE);
+  await send('PUT', '/v1/kv?key=%EF%BF%BD');
+  assert.ok(await world.store.get('\ufffd'));
+});
+
+test.run();

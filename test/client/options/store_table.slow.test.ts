@@ -1,0 +1,72 @@
+/**
+ * Crosses every call of a store with every option name. Each name has an effect, is refused, or is warned of.
+ * Calls and names come from the public types, so one that the table lacks fails the test.
+ */
+import * as assert from 'uvu/assert';
+import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
+import { rejects } from '../../outcomes.ts';
+import { test } from '../../suite.ts';
+import { crossSite } from './crossing.ts';
+import { SITES } from './sites.ts';
+import { PUBLIC_METHODS, PUBLIC_NAMES } from './words.ts';
+import { startWorld } from './world.ts';
+
+const WITHOUT_OPTIONS = [
+  'Codec.encode',
+  'Codec.decode',
+  'KeptLease.close',
+  'Store.close',
+  'Store.withCodec',
+  'Store.withTextKeys',
+];
+/** entry_points.test.ts crosses these. */
+const OF_EMBEDDED_STORES = [
+  'EmbeddedStore.getMany',
+  'ReaderSnapshot.get',
+  'ReaderSnapshot.getEntry',
+  'ReaderSnapshot.scan',
+];
+
+test('the table has every public method', () => {
+  const covered = new Set([
+    ...SITES.map(({ name }) => name.split(' ')[0]),
+    ...WITHOUT_OPTIONS,
+    ...OF_EMBEDDED_STORES,
+  ]);
+  assert.equal([...covered].sort(), PUBLIC_METHODS.toSorted());
+});
+
+test('the vocabulary has every property of a public option or result', () => {
+  assert.equal(
+    PUBLIC_NAMES.filter((name) => synonymsOf(name) === undefined),
+    [],
+  );
+});
+
+for (const site of SITES)
+  test(`${site.name} honours, refuses or warns of every word`, () => crossSite(site, ({ store }) => store));
+
+test('refuses a list, a number, a bare signal, a hidden option and an argument too many in every call', async () => {
+  class Hidden {
+    get NX(): boolean {
+      return true;
+    }
+  }
+  await using world = await startWorld();
+  for (const { name, prepare, base = {} } of SITES) {
+    const call = await prepare(world.store);
+    const hidden = [
+      Object.assign(new Hidden(), base),
+      Object.assign(Object.create({ NX: true }), base),
+      Object.defineProperty({ ...base }, 'NX', { value: true }),
+    ];
+    for (const wrong of [['a'], 5, null, new Map(), new AbortController().signal, ...hidden])
+      await rejects(() => call(wrong as never), 'INVALID_ARGUMENT');
+    if (!name.includes(' '))
+      await rejects(() => Reflect.apply(call, undefined, [base, { limit: 1 }]), 'INVALID_ARGUMENT');
+    // Frees the locks that `prepare` took.
+    await world.store.deleteRange({ prefix: 'e/' });
+  }
+});
+
+test.run();
