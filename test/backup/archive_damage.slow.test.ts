@@ -105,15 +105,16 @@ for (const when of ['runs', 'is stopped'])
             await waitForAudit(target);
             lose();
           }
-          // Nothing shows that these were ever there, or they are written anew at the start.
+          // At a start, records and leases are written anew, and a lost old segment looks like any other gap.
           const leavesNoTrace =
-            name === 'history.1' || (fault === 'gone' && [logs[0], newest[0], 'leases/'].includes(name));
+            name === 'history.1' || (fault === 'gone' && [logs[0], 'leases/'].includes(name));
           if (when === 'runs' || !leavesNoTrace) {
             const isReported = async (): Promise<boolean> =>
               (await readArchiveStatus(target))?.damage !== undefined;
             await until(isReported, `${name} ${fault}`, MINUTE_MS);
             assert.ok(archiver.damageCount > 0);
           }
+          if (name === logs[0]) await until(() => archiver.progress?.gaps === 1, 'the gap', MINUTE_MS);
           const isHealed = async (): Promise<boolean> =>
             archiver.problem === '' &&
             (await new ArchiveReader(target).plan().catch(refusalOnly)) !== undefined &&
@@ -135,6 +136,19 @@ async function waitForAudit(target: MemoryTarget): Promise<void> {
   const before = target.listings.length;
   await until(() => target.listings.slice(before).filter((prefix) => prefix === 'parts/').length >= 2);
 }
+
+test('one of two archivers stands by again when the lease is deleted and both hold its term', () =>
+  withLab(1, async (lab) => {
+    const target = new MemoryTarget();
+    const first = startArchiver(target, new LabSource(lab));
+    await waitForCatchUp(lab, first, target);
+    const [name] = namesOf(target, /^leases/);
+    const lease = JSON.parse(Buffer.from(target.objects.get(name!)!.bytes).toString());
+    await target.put(name!, Buffer.from(JSON.stringify({ ...lease, id: 'second', sha256: undefined })));
+    await until(() => first.archiver.state === 'standby', 'the first to stand by', MINUTE_MS);
+    await first.stop();
+    assert.ok(first.logger.messagesAt('warn').includes('another archiver has taken the lease'));
+  }));
 
 test('fails visibly until a quiet store has a snapshot again when its only one is gone', () =>
   withLab(1, async (lab) => {

@@ -33,6 +33,8 @@ test('who may only read restores without a mark; other failures are told', async
   const target = new MemoryTarget();
   target.outageError = denied;
   await (await markReading(target, snapshot, testPorts))();
+  target.outageError = new KvError('NO_SPACE', 'full');
+  await (await markReading(target, snapshot, testPorts))();
   target.outageError = new KvError('UNAVAILABLE', 'away');
   assert.is(await codeOf(markReading(target, snapshot, testPorts)), 'UNAVAILABLE');
 });

@@ -68,6 +68,17 @@ test('a directory that is not there is an error, and no empty archive', () =>
     }
   }));
 
+test('writes to a copy of an archive that lacks the empty staging directory', () =>
+  withTempDirectory(async (path) => {
+    const target = await openTarget(path, { ports: realPorts(), env: {}, create: true });
+    await target.put('leases/a', bytes);
+    rmSync(join(path, 'unfinished'), { recursive: true });
+    await target.put('b', bytes);
+    assert.equal(await listNames(target), ['b', 'leases/a']);
+    for (const name of readdirSync(path)) rmSync(join(path, name), { recursive: true });
+    assert.is((await failureOf(target.put('b', bytes))).code, 'UNAVAILABLE');
+  }));
+
 test('what a killed run left unfinished goes when it is old', () =>
   withTempDirectory(async (path) => {
     const later = { ...realPorts(), clock: { ...realPorts().clock, wallMs: () => Date.now() + 7_200_000 } };

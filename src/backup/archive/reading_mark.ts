@@ -15,7 +15,8 @@ const RENEW_MS = READER_MARK_TTL_MS / 6;
 
 /**
  * Writes a marker and returns a function that releases it. Call this before reading the first object. With
- * read-only access no marker is written, and the restore relies on the extra snapshot that retention keeps.
+ * read-only access or a full disk no marker is written, and the restore relies on the extra snapshot that
+ * retention keeps.
  */
 export async function markReading(
   target: ArchiveTarget,
@@ -27,7 +28,8 @@ export async function markReading(
   try {
     await write();
   } catch (error) {
-    if (error instanceof KvError && error.code === 'PERMISSION_DENIED') return async () => undefined;
+    if (error instanceof KvError && ['PERMISSION_DENIED', 'NO_SPACE'].includes(error.code))
+      return async () => undefined;
     throw error;
   }
   // Ignore a failed renewal: several more follow before the marker expires.

@@ -61,6 +61,9 @@ export class ArchiveAudit {
   #parts = new Map<string, readonly string[]>();
   /** Negative after an object that exceeded the rest of its round. */
   #budgetBytes = 0;
+  /** The markers written so far. The session and an audit may find the same object at once. */
+  readonly #markers = new Set<string>();
+  #markings = 0;
   #isLiveTurn = false;
   #findings = 0;
 
@@ -82,12 +85,12 @@ export class ArchiveAudit {
   /** Runs one round, and returns the archive without the objects that it found damaged. */
   async run(signal: AbortSignal): Promise<ListedArchive> {
     const { target } = this.#options;
-    const findings = this.#findings;
+    const markings = this.#markings;
     const archive = await readArchive(target);
     this.#reportGone(archive);
     await this.#findNeeded(archive);
     await this.#reread(archive, signal);
-    return this.#findings === findings ? archive : readArchive(target);
+    return this.#markings === markings ? archive : readArchive(target);
   }
 
   /** Excludes objects that retention has deleted from the search for those that are gone. */
@@ -103,10 +106,12 @@ export class ArchiveAudit {
   /** Reports a segment or snapshot, and excludes it from the archive's coverage. */
   async markDamaged({ objects }: ListedArchive, name: string, problem: string): Promise<void> {
     const object = objects.find((candidate) => candidate.name === name);
-    if (object !== undefined)
-      await this.#options.target.put(damageMarkerName(object), Buffer.from(`${problem}\n`));
+    const marker = damageMarkerName(object ?? { name, modifiedMs: 0 });
+    if (object !== undefined) await this.#options.target.put(marker, Buffer.from(`${problem}\n`));
     for (const needed of this.#needed.values()) if (needed.owner === name) this.#needed.delete(needed.name);
-    this.report(problem);
+    if (!this.#markers.has(marker)) this.report(problem);
+    this.#markers.add(marker);
+    this.#markings++;
   }
 
   #reportGone({ objects }: ListedArchive): void {
@@ -127,8 +132,11 @@ export class ArchiveAudit {
     const needed = new Map<string, Needed>();
     const add = (name: string, kind: ObjectKind, owner: string, isLive: boolean): void => {
       const never = Number.NEGATIVE_INFINITY;
-      const { readMs = never, refreshedMs = never } = this.#needed.get(name) ?? {};
-      needed.set(name, { ...listed.get(name)!, kind, owner, isLive, readMs, refreshedMs });
+      const [object, before] = [listed.get(name)!, this.#needed.get(name)];
+      // An object that has changed is read first.
+      const isSame = before?.sizeBytes === object.sizeBytes && before.modifiedMs === object.modifiedMs;
+      const times = { readMs: isSame ? before.readMs : never, refreshedMs: before?.refreshedMs ?? never };
+      needed.set(name, { ...object, kind, owner, isLive, ...times });
     };
     const known = new Map<string, readonly string[]>();
     const { stretches } = archive.coverage;

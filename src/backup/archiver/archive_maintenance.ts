@@ -78,6 +78,7 @@ export class ArchiveMaintenance {
   /** The snapshot from which the newest state is restored. If undefined, a snapshot is due at once. */
   #snapshot: { readonly open: OpenGeneration; readonly index: number; readonly atMs: number } | undefined;
   #isHealing = false;
+  #gaps = 0;
   #prunedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: MaintenanceOptions, copier: LogCopier, audit: ArchiveAudit) {
@@ -89,6 +90,10 @@ export class ArchiveMaintenance {
   get problem(): string {
     const healing = this.#isHealing ? ['the archive has lost an object: a new snapshot is due'] : [];
     return [...healing, ...this.#problems.values()].join('; ');
+  }
+
+  get gaps(): number {
+    return this.#gaps;
   }
 
   /** Makes a snapshot due, because the archived log has a gap. */
@@ -129,6 +134,7 @@ export class ArchiveMaintenance {
     const archivedIndex = (audited?.open === open ? open?.tail.archivedIndex : open?.end.index) ?? 0;
     const findings = this.#audit.findings;
     const archive = await this.#audit.run(signal);
+    this.#gaps = archive.coverage.gaps.length;
     if (open !== undefined) this.#checkNewestState(archive, open, archivedIndex, findings);
     await this.#repairRecords(archive, open);
     this.#audited = { open, atMs };
@@ -147,7 +153,7 @@ export class ArchiveMaintenance {
     const newest = range?.snapshots.at(-1);
     const isWhole = range !== undefined && range.to.index >= archivedIndex;
     const isFirstLook = this.#audited?.open !== open;
-    if (isFirstLook && isWhole && this.#audit.findings === 0) {
+    if (isFirstLook && isWhole && newest!.index >= open.snapshotIndex && this.#audit.findings === 0) {
       const { modifiedMs } = archive.objects.find(({ name }) => name === snapshotName(newest!))!;
       const atMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - modifiedMs);
       this.#snapshot = { open, index: newest!.index, atMs };
@@ -221,6 +227,7 @@ export class ArchiveMaintenance {
     });
     // A gap may have opened after the snapshot was confirmed.
     if (open.tail.startIndex <= index) this.#snapshot = { open, index, atMs };
+    open.snapshotIndex = index;
     this.#isHealing = false;
     this.#options.onProgress();
     logger.info('archived a snapshot', { revision, index });

@@ -85,9 +85,10 @@ export class ArchiveSession implements LogCopier {
 
   get progress(): ArchiveProgress | undefined {
     if (this.#open === undefined) return undefined;
-    const { name: generation, end, tail } = this.#open;
+    const { name: generation, end, tail, snapshotIndex } = this.#open;
     const clusterIndex = Math.max(this.#clusterIndex, end.index);
-    return { generation, ...end, clusterIndex, waitingBytes: tail.waitingBytes, problem: this.problem };
+    const state = { waitingBytes: tail.waitingBytes, gaps: this.#maintenance.gaps, problem: this.problem };
+    return { generation, ...end, clusterIndex, snapshotIndex, ...state };
   }
 
   readonly probe = (from: number): Promise<LogPage> => this.#fetch(from, 1, 0);

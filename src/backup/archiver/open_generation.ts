@@ -27,6 +27,8 @@ export class OpenGeneration {
   readonly anchor: HistoryAnchor;
   /** True if the generation was in the archive before. */
   readonly isResumed: boolean;
+  /** The index of the newest snapshot that was archived, whether or not it is still there. */
+  snapshotIndex = 0;
   readonly #beganMs: number;
   #tail: LogTail;
   #end: GenerationEnd;
@@ -122,7 +124,12 @@ export async function openGeneration(
     const { index, revision, timeMs: confirmedMs } = newest.end;
     const end = { index, revision, confirmedMs };
     const start = newest.ranges.at(-1)?.to ?? { index, revision, timeMs: newest.lastObject.timeMs };
-    if (verdict === 'same') return { open: new OpenGeneration(newest, anchor, start, end), verdict };
+    if (verdict === 'same') {
+      const open = new OpenGeneration(newest, anchor, start, end);
+      const progress = archive.status?.progress;
+      if (progress?.generation === open.name) open.snapshotIndex = progress.snapshotIndex ?? 0;
+      return { open, verdict };
+    }
     await writeRecord(target, newest.name, { beganMs: newest.beganMs, lineage: newest.lineage, end });
   }
   const { clusterId, appliedIndex: index, lineage = EMPTY_LINEAGE, timeMs } = await probe(NO_INDEX);

@@ -12,7 +12,7 @@ import { type FileHandle, link, mkdir, open, readdir, rename, rm, stat } from 'n
 import { dirname, join } from 'node:path';
 import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
-import { damagedObject } from '../archive/archive_format.ts';
+import { damagedObject, LEASES } from '../archive/archive_format.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 
 /** The staging directory where objects are written before they are moved into place. */
@@ -140,7 +140,13 @@ export class DirectoryTarget implements ArchiveTarget {
         Buffer.from(this.#ports.random.bytes(12)).toString('hex'),
       );
       try {
-        await writeSynced(tempPath, bytes);
+        await writeSynced(tempPath, bytes).catch(async (error) => {
+          // A copy of an archive may lack the empty staging directory. An unmounted disk has no leases.
+          ignoreNotFound(error);
+          await stat(join(this.#path, LEASES));
+          await mkdir(dirname(tempPath), { recursive: true, mode: DIRECTORY_MODE });
+          await writeSynced(tempPath, bytes);
+        });
         await makeFolders(this.#path, dirname(path));
         await publish(tempPath, path);
         await syncDirectory(dirname(path));

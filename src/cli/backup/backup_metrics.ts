@@ -29,12 +29,13 @@ export function backupMetrics(
     ],
   ];
   if (progress !== undefined) {
-    const { index, clusterIndex, waitingBytes, confirmedMs } = progress;
+    const { index, clusterIndex, waitingBytes, confirmedMs, gaps = 0 } = progress;
     const lagSeconds = confirmedMs === 0 ? Number.NaN : Math.max(0, nowMs - confirmedMs) / 1_000;
     rows.push(
       ['kvorum_backup_lag_seconds', 'Everything that was written before so long is archived.', lagSeconds],
       ['kvorum_backup_lag_entries', 'Log entries that are not archived yet.', clusterIndex - index],
       ['kvorum_backup_waiting_bytes', 'Log that was fetched and waits to be archived.', waitingBytes],
+      ['kvorum_backup_gaps', 'Stretches of time within the archive that cannot be restored.', gaps],
     );
   }
   return rows
