@@ -1,12 +1,15 @@
 /**
  * Chooses the target revision for automatic history compaction.
  *
- * Retention is by count (the newest `historyRevisions`) or, if `historyHours` is set, by age only. A size
- * limit overrides both. Compaction costs a pass over the LSM tree, so it waits until it can drop a tenth of
- * the retained revision count.
+ * Retention is by count (the newest `historyRevisions`) or, if `historyHours` is set, by age only. The count
+ * spares the last `RECENT_MS` unless it is set below its default. A size limit overrides both. Compaction
+ * costs a pass over the LSM tree, so it waits until it can drop a tenth of the retained revision count.
  */
 
 const HOUR_MS = 3_600_000;
+/** The lifetime that Kubernetes expects of a list's continue token. */
+const RECENT_MS = 5 * 60_000;
+const DEFAULT_REVISIONS = 100_000;
 /** A compaction must drop at least the retained revision count divided by this. */
 const MIN_BATCH_DIVISOR = 10;
 
@@ -55,8 +58,15 @@ export function keepsAllHistory({ historyRevisions, historyHours, historyBytes }
   return historyRevisions === 0 && historyHours === 0 && historyBytes === undefined;
 }
 
+/** Returns the revision at which recent history starts, or 0 if all retained history is recent. */
+export function recentRevision(store: CompactableStore, nowMs: number): number {
+  return store.revisionAt(nowMs - RECENT_MS) ?? 0;
+}
+
 function oldestRetainedRevision(store: CompactableStore, rules: CompactionRules, nowMs: number): number {
-  if (rules.historyHours === 0)
-    return rules.historyRevisions === 0 ? 0 : store.revision - rules.historyRevisions;
-  return store.revisionAt(nowMs - rules.historyHours * HOUR_MS) ?? 0;
+  const { historyHours, historyRevisions } = rules;
+  if (historyHours > 0) return store.revisionAt(nowMs - historyHours * HOUR_MS) ?? 0;
+  if (historyRevisions === 0) return 0;
+  const oldest = store.revision - historyRevisions;
+  return historyRevisions < DEFAULT_REVISIONS ? oldest : Math.min(oldest, recentRevision(store, nowMs));
 }

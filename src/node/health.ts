@@ -8,6 +8,9 @@ import type { NodeStatus } from '../wire/messages/messages.ts';
 import type { NodeStorage } from './directory/node_storage.ts';
 import { failureReason, STOPPING, type StopReason } from './stop_reason.ts';
 
+/** Longer than the log's retry interval and than an idle attempt to reclaim space (disk_reserve.ts). */
+const FULL_DISK_WAIT_MS = 3_000;
+
 export interface HealthOptions {
   readonly storage: NodeStorage;
   readonly raft: RaftCore;
@@ -34,7 +37,9 @@ export class Health {
   endReason: StopReason = STOPPING;
   /** Metrics that other components add to the status. */
   readonly metrics: MetricsSource[] = [];
-  #usingReserve = false;
+  #isSpaceExhausted = false;
+  /** When proposals began to wait for a full disk. */
+  #fullSinceMs: number | undefined;
 
   constructor(options: HealthOptions) {
     this.#options = options;
@@ -58,15 +63,25 @@ export class Health {
   hasSpace(bytes: number): boolean {
     const { storage } = this.#options;
     const hasFreeSpace = storage.log.hasSpace(bytes) && !storage.engine.noSpace;
-    this.#updateSpaceState(hasFreeSpace && !this.#usingReserve);
+    this.#updateSpaceState(hasFreeSpace && !this.#isSpaceExhausted);
+    if (this.state === 'ok') this.#fullSinceMs = undefined;
     return hasFreeSpace;
   }
 
-  /** Called when the node starts or stops using its disk reserve (disk_reserve.ts). */
-  reserveReleased(released: boolean): void {
-    this.#usingReserve = released;
-    if (released) this.#updateSpaceState(false);
-    else this.hasSpace(0);
+  /** Whether proposals of `bytes` lack space and should wait, because a merge or a log cut may free it. */
+  awaitsSpace(bytes: number): boolean {
+    const { storage, nowMs } = this.#options;
+    const { log, engine } = storage;
+    if (this.state !== 'ok' || !(engine.noSpace || (log.diskFull && !log.hasSpace(bytes)))) return false;
+    this.#fullSinceMs ??= nowMs();
+    return nowMs() - this.#fullSinceMs < FULL_DISK_WAIT_MS;
+  }
+
+  /** Called when the node cannot free enough space by itself, or has space again (disk_reserve.ts). */
+  setSpaceExhausted(isExhausted: boolean): void {
+    this.#isSpaceExhausted = isExhausted;
+    if (isExhausted) this.#updateSpaceState(false);
+    else if (this.state === 'NO_SPACE') this.hasSpace(0);
   }
 
   #updateSpaceState(hasFreeSpace: boolean): void {

@@ -3,11 +3,12 @@
  * (leader_duties.ts, maintenance_duties.ts), housekeeping and the disk reserve (disk_reserve.ts).
  */
 
+import { keepsAllHistory } from '../kv/compaction.ts';
 import { DirectoryLostError } from '../storage/disk/disk.ts';
 import { asCluster } from '../wire/commands/as_user.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
 import { ArchiveHold } from './background/archive_hold.ts';
-import { ClusterSpace } from './background/cluster_space.ts';
+import { ClusterSpace, RECLAIMING_METRIC } from './background/cluster_space.ts';
 import { FollowerRetention, Housekeeping, type HousekeepingOptions } from './background/housekeeping.ts';
 import { LeaderDuties, type LeaderDutiesOptions } from './background/leader_duties.ts';
 import { MaintenanceDuties } from './background/maintenance_duties.ts';
@@ -34,13 +35,14 @@ const WORKING_SPACE_FACTOR = 3;
 export interface MaintenanceParts {
   readonly maintenance: MaintenanceService;
   readonly maintenanceDuties: MaintenanceDuties;
+  readonly clusterSpace: ClusterSpace;
 }
 
 type Wiring = Pick<
   MaintenanceOptions,
   'rpc' | 'pinnedRevisions' | 'pendingInstall' | 'checkOpen' | 'write'
 > & {
-  readonly isLowOnSpace: () => boolean;
+  readonly diskReserve: DiskReserve;
   readonly forwarding: Forwarding;
   readonly membership: Membership;
 };
@@ -60,7 +62,12 @@ export function makeMaintenance(
   const warn = (message: string, fields: Record<string, unknown>): void => logger.warn(message, fields);
   const { log, lineage } = storage;
   const { retainLogBytes: maxBytes } = config.backup;
-  const hold = new ArchiveHold({ disk, path, clock, maxBytes, logBytes: () => log.sizeBytes(), warn });
+  const { diskReserve } = wiring;
+  const hold = new ArchiveHold({
+    ...{ disk, path, clock, maxBytes, warn },
+    logBytes: () => log.sizeBytes(),
+    spareBytes: () => diskReserve.spareBytes,
+  });
   const { storeClock } = replication;
   const logPages = new LogPages({ ...shared, storeClock, log, lineage, hold, clusterId: identity.clusterId });
   const maintenance = new MaintenanceService({
@@ -87,7 +94,8 @@ export function makeMaintenance(
   const clusterSpace = new ClusterSpace({
     raft,
     clock,
-    isLowOnSpace: wiring.isLowOnSpace,
+    isLowOnSpace: () => diskReserve.isExhausted,
+    isReclaiming: () => diskReserve.isReclaiming,
     statuses,
     schedule: () => replication.readyLoop.schedule(),
     info: (message, fields) => logger.info(message, fields),
@@ -104,14 +112,14 @@ export function makeMaintenance(
     members: makeMemberDuties(options, replication, wiring.membership, statuses),
     warn,
   });
-  return { maintenance, maintenanceDuties };
+  return { maintenance, maintenanceDuties, clusterSpace };
 }
 
 export function makeLeaderDuties(
   { ports, config, logger, embedded }: NodeOptions,
   { engine, stateMachine }: NodeStorage,
   { readyLoop, storeClock }: ReplicationParts,
-  wiring: Pick<LeaderDutiesOptions, 'isSingleNode' | 'lowestPin'> & { readonly diskReserve: DiskReserve },
+  wiring: Pick<LeaderDutiesOptions, 'isSingleNode' | 'lowestPin' | 'isLowOnSpace' | 'spareBytes'>,
 ): LeaderDuties {
   const { clock } = ports;
   const { tickMs, electionTicks } = config.raft;
@@ -119,8 +127,6 @@ export function makeLeaderDuties(
     ...{ ...wiring, engine, stateMachine, clock, storeClock },
     leaseGraceMs: embedded === true ? 0 : electionTicks * tickMs,
     history: config.node,
-    isLowOnSpace: () => wiring.diskReserve.released,
-    spareBytes: () => wiring.diskReserve.spareBytes,
     propose: (command) => readyLoop.propose(command, clock.monotonicMs() + config.node.requestTimeoutMs),
     warn: (message, error) => logger.warn(message, { error }),
   });
@@ -143,12 +149,12 @@ export function makeHousekeeping(
 }
 
 export function makeDiskReserve(
-  { disk, path, config, logger }: NodeOptions,
-  { engine, log }: NodeStorage,
-  { health, applier, readyLoop }: ReplicationParts,
+  { disk, path, config, logger, ports }: NodeOptions,
+  { engine, log, stateMachine }: NodeStorage,
+  { health, applier, raft, readyLoop, waiters }: ReplicationParts,
 ): DiskReserve {
   const { storage } = config;
-  return new DiskReserve({
+  const reserve = new DiskReserve({
     disk,
     path,
     maxBytes: 2 * storage.memtableSizeBytes + storage.tableSizeBytes,
@@ -165,10 +171,24 @@ export function makeDiskReserve(
     writtenBytes: () => applier.appliedBytes,
     gate: engine.spaceGate,
     isFull: () => engine.noSpace || log.diskFull,
-    onReleased: (released) => health.reserveReleased(released),
+    isBusy: () => {
+      const { frozenMemtables, tree } = engine.stats();
+      const dropsHistory = raft.role === 'leader' && !keepsAllHistory(config.node);
+      const hasHistory = stateMachine.compactRevision < stateMachine.revision;
+      return frozenMemtables > 0 || tree.isCompacting === true || (dropsHistory && hasHistory);
+    },
+    nowMs: () => ports.clock.monotonicMs(),
+    onExhausted: (isExhausted) => {
+      health.setSpaceExhausted(isExhausted);
+      waiters.check();
+    },
     warn: (message, error) =>
       error instanceof DirectoryLostError ? readyLoop.fail(error) : logger.warn(message, { error }),
   });
+  health.metrics.push(() =>
+    engine.spaceGate.isShort && !reserve.isExhausted ? { [RECLAIMING_METRIC]: 1 } : {},
+  );
+  return reserve;
 }
 
 export function makeRepair(

@@ -169,7 +169,8 @@ export class KvorumNode {
     });
     this.#duties = makeLeaderDuties(options, storage, replication, {
       isSingleNode,
-      diskReserve: this.#diskReserve,
+      isLowOnSpace: () => clusterSpace.isShort,
+      spareBytes: () => this.#diskReserve.spareBytes,
       lowestPin: () => Math.min(pinnedRevisions.lowest(), this.#watches.lowestNeeded()),
     });
     this.#time = new ClockSync(raft, replication.transport, replication.storeClock);
@@ -178,13 +179,11 @@ export class KvorumNode {
       ...{ ...replication, rpc: this.#rpc, clock: ports.clock },
       revision: () => stateMachine.revision,
     });
-    const { maintenance, maintenanceDuties } = makeMaintenance(options, storage, replication, {
+    const { maintenance, maintenanceDuties, clusterSpace } = makeMaintenance(options, storage, replication, {
       ...{ rpc: this.#rpc, forwarding: this.#forwarding, membership: this.#membership },
-      pinnedRevisions,
-      pendingInstall,
+      ...{ pinnedRevisions, pendingInstall, diskReserve: this.#diskReserve },
       checkOpen: () => this.#checkOpen(),
       write: (command, callOptions) => this.service.write(command, callOptions),
-      isLowOnSpace: () => this.#diskReserve.released,
     });
     this.#maintenanceDuties = maintenanceDuties;
     this.service = new KvService({
@@ -208,7 +207,7 @@ export class KvorumNode {
       status: () => replication.health.status(),
       lineage: storage.lineage,
       checkOpen: () => this.#checkOpen(),
-      isDiskFull: () => this.#diskReserve.released || this.#maintenanceDuties.clusterIsFull,
+      space: clusterSpace,
       onRemoved: () => this.#removed(),
       answerRepair: (operation, body) => this.#repair.servePeer(operation, body),
     });
@@ -267,7 +266,8 @@ export class KvorumNode {
         if (this.#replication.readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks)
           this.#stallCount++;
         this.#replication.readyLoop.tick();
-        if (this.#housekeeping.isDueEarly) this.#keepHouse();
+        if (this.#diskReserve.isReclaiming) this.#diskReserve.run();
+        if (this.#diskReserve.isReclaiming || this.#housekeeping.isDueEarly) this.#keepHouse();
       }),
       timers.every(SWEEP_MS, () => this.#sweep()),
       timers.every(DUTY_INTERVAL_MS, () => {
@@ -301,9 +301,9 @@ export class KvorumNode {
     return this.#replication.waiters.until(() => this.#replication.raft.leader !== 0, deadlineMs, onTimeout);
   }
 
-  /** Whether any local proposal is pending. */
+  /** Whether any local proposal is pending, or any call waits, such as for disk space. */
   get pending(): boolean {
-    return this.#replication.proposals.pending;
+    return this.#replication.proposals.pending || this.#replication.waiters.pending;
   }
 
   /** Resolves when the log is applied through the first entry of the current term. */

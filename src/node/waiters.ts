@@ -43,6 +43,10 @@ export class Waiters {
     });
   }
 
+  get pending(): boolean {
+    return this.#waiters.length > 0;
+  }
+
   check(): void {
     if (this.#waiters.length === 0) return;
     this.#waiters = this.#waiters.filter((waiter) => {

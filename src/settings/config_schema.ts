@@ -316,7 +316,7 @@ const node = z.strictObject({
     0,
     Number.MAX_SAFE_INTEGER,
     100_000,
-    'Revisions kept for reads in the past and for watches; the leader compacts older ones. 0 keeps all.',
+    'Revisions kept for reads in the past and for watches; the leader compacts older ones. 0 keeps all. From 100000, the last five minutes are kept as well.',
   ),
   historyHours: number(
     0,
@@ -327,7 +327,7 @@ const node = z.strictObject({
   historyBytes: integer(
     0,
     Number.MAX_SAFE_INTEGER,
-    'History kept at most, whatever its revisions or hours. Without it: as much as the live data take, at least 128 MiB.',
+    'History kept at most, whatever its revisions or hours. Without it: the size of the live data, at least 128 MiB, or 1 GiB for the last five minutes, plus what the last hour deleted.',
   ).optional(),
   hashIntervalMs: number(
     0,

@@ -54,6 +54,7 @@ export interface TreeStats {
   readonly largestFileBytes?: number;
   /** Disk space that running compactions use temporarily and release when they finish. */
   readonly compactionTempBytes?: number;
+  readonly isCompacting?: boolean;
   /** Time to durably commit a tree change after its files are written. */
   readonly commitSeconds?: Histogram;
   /** Implementation-specific metrics. Names are snake_case and end with the unit. */

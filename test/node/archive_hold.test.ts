@@ -5,12 +5,13 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
 async function setUp(disk = new MemoryDisk()) {
-  const state = { nowMs: 0, logBytes: 10, warnings: [] as string[] };
+  const state = { nowMs: 0, logBytes: 10, spareBytes: 1_000, warnings: [] as string[] };
   await disk.makeDirectory('node');
   const hold = new ArchiveHold({
     ...{ disk, path: 'node', maxBytes: 100 },
     clock: { wallMs: () => 0, monotonicMs: () => state.nowMs },
     logBytes: () => state.logBytes,
+    spareBytes: () => state.spareBytes,
     warn: (message) => state.warnings.push(message),
   });
   /** Runs one housekeeping round and waits for its disk writes. */
@@ -47,6 +48,17 @@ test('a log that has grown too long is cut all the same, and that is said once',
   assert.equal(state.warnings, ['the log is cut before it is archived: the backup will have a gap']);
   state.logBytes = 100;
   assert.is(await round(), 7);
+});
+
+test('releases the hold when the log exceeds the spare disk space', async () => {
+  const { hold, state, round } = await setUp();
+  hold.recordProgress('a', 7);
+  await round();
+  state.spareBytes = 10;
+  assert.is(await round(), 7);
+  state.spareBytes = 9;
+  assert.is(await round(), undefined);
+  assert.is(state.warnings.length, 1);
 });
 
 test('after a restart the log is kept until the backup has found the node again', async () => {

@@ -32,8 +32,11 @@ test('a leader whose disk is full hands over to a node that has room, and catche
   try {
     const full = await lab.leader();
     for (let i = 0; i < 100; i++) await putWithRetry(lab, `key-${i}`, VALUE);
-    limitFreeSpace(lab.disks.get(full.id)!, MIB);
-    await until(async () => (await lab.leader()).id !== full.id, 'another leader');
+    await until(async () => {
+      // The other program also takes the space that the node frees.
+      limitFreeSpace(lab.disks.get(full.id)!, MIB);
+      return (await lab.leader()).id !== full.id;
+    }, 'another leader');
     for (let i = 100; i < 400; i++) await putWithRetry(lab, `key-${i}`, VALUE);
     const leader = await lab.leader();
     assert.is.not(leader.id, full.id);

@@ -16,7 +16,7 @@ const RESERVE = `${PATH}/reserve`;
 
 interface Fixture {
   readonly diskReserve: DiskReserve;
-  /** Each change of `released`. */
+  /** Each change of `isExhausted`. */
   readonly changes: boolean[];
   readonly warnings: string[];
 }
@@ -29,6 +29,7 @@ function createReserve(
 ): Fixture {
   const changes: boolean[] = [];
   const warnings: string[] = [];
+  let nowMs = 0;
   const diskReserve = new DiskReserve({
     disk,
     path: PATH,
@@ -39,7 +40,9 @@ function createReserve(
     writtenBytes: () => 0,
     gate: new SpaceGate(),
     isFull: () => full.is,
-    onReleased: (released) => changes.push(released),
+    isBusy: () => false,
+    nowMs: () => (nowMs += 1_000),
+    onExhausted: (isExhausted) => changes.push(isExhausted),
     warn: (message) => warnings.push(message),
     ...some,
   });
@@ -92,10 +95,10 @@ test('an empty reserve refuses writes only while there is no room for another', 
   const first = createReserve(disk, full);
   await runRounds(first, 2);
   full.is = true;
-  await runRounds(first, 1);
+  disk.capacityBytes = 6 * MIB;
+  await runRounds(first, 3);
   assert.equal(first.changes, [true]);
   assert.is((await disk.readFile(RESERVE)).length, 0);
-  disk.capacityBytes = 6 * MIB;
   const second = createReserve(disk.fork());
   await runRounds(second, 2);
   assert.equal(second.changes, [true], 'it is remembered over a restart');
@@ -142,6 +145,8 @@ test('writes that could make the store larger end while there is room to work fr
   assert.is(life.diskReserve.spareBytes, 0.5 * MIB);
   disk.capacityBytes = 5 * MIB;
   await runRounds(life, 1);
+  assert.ok(life.diskReserve.isReclaiming);
+  await runRounds(life, 1);
   assert.equal(life.changes, [true]);
   disk.capacityBytes = 6 * MIB;
   await runRounds(life, 1);
@@ -150,6 +155,18 @@ test('writes that could make the store larger end while there is room to work fr
   await runRounds(life, 1);
   assert.equal(life.changes, [true, false]);
   assert.equal(await names(disk), []);
+});
+
+test('keeps reclaiming while the store is busy, until ten seconds bring no space', async () => {
+  const disk = await newDisk();
+  const life = createReserve(disk, { is: false }, 0, { isBusy: () => true });
+  disk.capacityBytes = 2 * MIB;
+  await runRounds(life, 8);
+  disk.capacityBytes = 4 * MIB;
+  await runRounds(life, 10);
+  assert.equal([life.diskReserve.isReclaiming, life.changes], [true, []]);
+  await runRounds(life, 1);
+  assert.equal([life.diskReserve.isReclaiming, life.changes], [false, [true]]);
 });
 
 test('the room is measured by what is written, and writes wait for a measure that is late', async () => {

@@ -5,7 +5,8 @@
  * `HOLD_MS` after its last request. The marker file `log.archived` preserves the hold across a restart, so
  * that the backup has time to reconnect.
  *
- * Invariant: the hold is released when the log exceeds `maxBytes`. The caller handles low disk space.
+ * Invariant: the hold is released when the log exceeds `maxBytes` or the spare disk space. A stalled backup
+ * thus takes at most half of the space that the store has left, and never stops writes.
  */
 import type { Clock } from '../../ports.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
@@ -22,6 +23,8 @@ export interface ArchiveHoldOptions {
   readonly clock: Clock;
   readonly maxBytes: number;
   readonly logBytes: () => number;
+  /** Returns the bytes that can be written before disk space is low. */
+  readonly spareBytes: () => number;
   readonly warn: (message: string, fields: Record<string, unknown>) => void;
 }
 
@@ -36,7 +39,7 @@ export class ArchiveHold {
   /** Whether the marker file exists. Undefined until it is first checked. */
   #isMarked: boolean | undefined;
   #isBusy = false;
-  /** True while the log exceeds `maxBytes`. Prevents repeated warnings. */
+  /** True while the log exceeds its limit. Prevents repeated warnings. */
   #isTooLong = false;
 
   constructor(options: ArchiveHoldOptions) {
@@ -58,13 +61,14 @@ export class ArchiveHold {
    * once a second.
    */
   retainAfterIndex(): number | undefined {
-    const { clock, maxBytes, logBytes, warn } = this.#options;
+    const { clock, logBytes, spareBytes, warn } = this.#options;
     const nowMs = clock.monotonicMs();
     for (const [name, { untilMs }] of this.#readers) if (untilMs <= nowMs) this.#readers.delete(name);
     this.#updateMark(nowMs);
     if (this.#isMarked === undefined) return 0;
     if (this.#readers.size === 0) return undefined;
     const sizeBytes = logBytes();
+    const maxBytes = Math.min(this.#options.maxBytes, spareBytes());
     const isTooLong = sizeBytes > maxBytes;
     if (isTooLong && !this.#isTooLong)
       warn('the log is cut before it is archived: the backup will have a gap', { sizeBytes, maxBytes });

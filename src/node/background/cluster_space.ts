@@ -3,7 +3,8 @@
  *
  * A write needs free space on a majority of voters. If a majority has space, a full leader transfers
  * leadership to one of those nodes. Full nodes catch up once they have space again. If no majority has space,
- * the cluster accepts only writes that free space.
+ * the cluster accepts only writes that free space. Other writes wait while the leader or a majority is still
+ * reclaiming space (disk_reserve.ts).
  *
  * Invariants:
  * - At most one leadership transfer is in progress.
@@ -20,11 +21,15 @@ const RESULT_TTL_MS = 1_000;
 /** Minimum interval between transfer attempts. Raft aborts a transfer after an election timeout. */
 const TRANSFER_RETRY_MS = 3_000;
 
+/** The status metric of a node that is reclaiming space. */
+export const RECLAIMING_METRIC = 'storage_reclaiming_space';
+
 export interface ClusterSpaceOptions {
   readonly raft: RaftCore;
   readonly clock: Clock;
-  /** Whether this node lacks the disk space for writes. */
+  /** Whether this node lacks the disk space for writes, and cannot free it. */
   readonly isLowOnSpace: () => boolean;
+  readonly isReclaiming: () => boolean;
   readonly statuses: MemberStatuses;
   /** Wakes the ready loop to send the leadership transfer messages. */
   readonly schedule: () => void;
@@ -35,6 +40,8 @@ export class ClusterSpace {
   readonly #options: ClusterSpaceOptions;
   #lastTransferMs = Number.NEGATIVE_INFINITY;
   #quorumLacksSpace = false;
+  /** Whether followers that are full or reclaiming leave no majority. */
+  #followersAreShort = false;
   #checkedAtMs = 0;
 
   constructor(options: ClusterSpaceOptions) {
@@ -46,7 +53,21 @@ export class ClusterSpace {
    * earlier leadership terms.
    */
   get quorumLacksSpace(): boolean {
-    return this.#quorumLacksSpace && this.#options.clock.monotonicMs() - this.#checkedAtMs < RESULT_TTL_MS;
+    return this.#quorumLacksSpace && this.#isCurrent;
+  }
+
+  /** True if writes that need space are rejected. */
+  get isFull(): boolean {
+    return this.#options.isLowOnSpace() || this.quorumLacksSpace;
+  }
+
+  /** True if writes that need space wait or are rejected. History is then dropped. */
+  get isShort(): boolean {
+    return this.#options.isReclaiming() || this.isFull || (this.#followersAreShort && this.#isCurrent);
+  }
+
+  get #isCurrent(): boolean {
+    return this.#options.clock.monotonicMs() - this.#checkedAtMs < RESULT_TTL_MS;
   }
 
   /** Starts a poll if one is due. Called several times a second on the leader. */
@@ -60,6 +81,8 @@ export class ClusterSpace {
     // Unresponsive voters do not count as full. With no responses at all, use only the local disk.
     this.#checkedAtMs = nowMs;
     this.#quorumLacksSpace = others.length === 0 ? isFull : voters.length - full <= voters.length / 2;
+    const short = others.filter((status) => isDiskFull(status) || RECLAIMING_METRIC in status.metrics);
+    this.#followersAreShort = voters.length - short.length <= voters.length / 2;
     if (voters.length < 2) return;
     this.#options.statuses.refresh();
     if (isFull && !this.#quorumLacksSpace && nowMs - this.#lastTransferMs >= TRANSFER_RETRY_MS)

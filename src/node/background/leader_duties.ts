@@ -119,13 +119,14 @@ export class LeaderDuties {
     const honorsPins =
       clock.monotonicMs() - (this.#lowSpaceSinceMs ?? Number.POSITIVE_INFINITY) < PIN_GRACE_MS;
     const spareBytes = this.#options.spareBytes?.() ?? Number.POSITIVE_INFINITY;
+    const nowMs = storeClock.nowMs();
     return compactTarget(
       stateMachine,
       history,
-      storeClock.nowMs(),
+      nowMs,
       lowOnSpace,
       honorsPins ? lowestPin() : Number.POSITIVE_INFINITY,
-      oldestRevisionWithinLimit(engine, history, spareBytes),
+      oldestRevisionWithinLimit(engine, stateMachine, history, nowMs, spareBytes),
     );
   }
 }

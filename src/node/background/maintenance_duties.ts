@@ -43,13 +43,6 @@ export class MaintenanceDuties {
     this.#lastCompareMs = options.clock.monotonicMs();
   }
 
-  /**
-   * True if no majority has free space. Writes that need space are then rejected before they reach the log.
-   */
-  get clusterIsFull(): boolean {
-    return this.#options.clusterSpace.quorumLacksSpace;
-  }
-
   /** Starts a poll if one is due. Called several times a second on the leader. */
   run(): void {
     this.#options.clusterSpace.run();

@@ -7,6 +7,8 @@
  * Invariant: when a call returns a promise, the caller leaves the command's bytes unchanged.
  */
 import type { Config } from '../../config.ts';
+import { KvError } from '../../errors.ts';
+import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { RaftCore } from '../../raft/types.ts';
@@ -16,13 +18,18 @@ import type { CallOptions } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { ClusterSpace } from '../background/cluster_space.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
 import { checkReadable } from '../replication/preflight_reads.ts';
 import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
+import type { Waiters } from '../waiters.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_writes.ts';
 import type { Forwarding } from './forwarding.ts';
+
+/** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
+const SPACE_REPLY_MS = 250;
 
 export interface CommandSubmitterOptions {
   readonly config: Config;
@@ -39,8 +46,8 @@ export interface CommandSubmitterOptions {
   readonly deadline: (call: CallOptions | undefined) => number;
   /** Throws if the node accepts no calls. */
   readonly checkOpen: () => void;
-  /** True while the disk is full. */
-  readonly isDiskFull: () => boolean;
+  readonly space: Pick<ClusterSpace, 'isShort' | 'isFull'>;
+  readonly waiters: Waiters;
 }
 
 /** A command's bytes and its decoded form, so that the leader decodes it once. */
@@ -57,6 +64,8 @@ export class CommandSubmitter {
   readonly #options: CommandSubmitterOptions;
   /** Settles when the last write that waits for its preflight reads may be proposed. */
   #lastPreflight: Promise<unknown> | undefined;
+  /** Size of the writes that wait for disk space. */
+  #awaitingSpaceBytes = 0;
 
   constructor(options: CommandSubmitterOptions) {
     this.#options = options;
@@ -119,9 +128,10 @@ export class CommandSubmitter {
 
   /** Returns whether a write needs no check of space or permissions, and waits for no earlier write. */
   #maySkipChecks(): boolean {
-    const { checkOpen, isDiskFull, gate } = this.#options;
+    const { checkOpen, space, gate } = this.#options;
     checkOpen();
-    return !isDiskFull() && !gate.auth.enabled && this.#lastPreflight === undefined;
+    const followsNone = this.#lastPreflight === undefined && this.#awaitingSpaceBytes === 0;
+    return !space.isShort && !gate.auth.enabled && followsNone;
   }
 
   #submission(
@@ -151,11 +161,47 @@ export class CommandSubmitter {
   }
 
   #propose(submission: Submission): MaybePromise<CommandResult> {
+    // Deletes queue behind waiting writes, too, which keeps the order of the calls.
+    const mustWait =
+      this.#awaitingSpaceBytes > 0 || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
+    return mustWait ? this.#proposeWithSpace(submission) : this.#proposeNow(submission);
+  }
+
+  #isReclaiming(): boolean {
+    const { space, raft } = this.#options;
+    return raft.role === 'leader' && space.isShort && !space.isFull;
+  }
+
+  /** Waits until the store has reclaimed space or has given up. */
+  async #proposeWithSpace({ bytes, call, deadlineMs }: Submission): Promise<CommandResult> {
+    const { waiters, config } = this.#options;
+    const waitingBytes = this.#awaitingSpaceBytes;
+    if (waitingBytes > 0 && waitingBytes + bytes.length > config.node.maxPendingBytes)
+      throw new KvError(
+        'OVERLOADED',
+        `${waitingBytes} bytes of writes wait for disk space already; try again`,
+      );
+    const copy = new Uint8Array(bytes);
+    const timeoutError = (): KvError =>
+      new KvError(
+        'NO_SPACE',
+        'the disk is full, and the write timed out while the store was freeing space; try again',
+      );
+    this.#awaitingSpaceBytes += copy.length;
+    try {
+      await waiters.until(() => !this.#isReclaiming(), deadlineMs - SPACE_REPLY_MS, timeoutError);
+    } finally {
+      this.#awaitingSpaceBytes -= copy.length;
+    }
+    return this.#proposeNow({ bytes: copy, decoded: decodeCommand(copy), borrowed: false, call, deadlineMs });
+  }
+
+  #proposeNow(submission: Submission): MaybePromise<CommandResult> {
     const { raft, readyLoop, forwarding, singleNodeWriter, engine, stateMachine, checkOpen } = this.#options;
     const { bytes, decoded, borrowed, call, deadlineMs } = submission;
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
-    if (this.#options.isDiskFull()) assertCannotGrowStore(decoded);
+    if (this.#options.space.isFull) assertCannotGrowStore(decoded);
     const preflight = this.#options.isSingleNode()
       ? checkReadable(engine, stateMachine.reads(decoded), stateMachine.revision)
       : undefined;

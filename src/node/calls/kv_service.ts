@@ -63,7 +63,7 @@ import { AuthGate } from './auth/auth_gate.ts';
 import { AuthWatches } from './auth/auth_watches.ts';
 import { checkWithBarrierRetry } from './auth/auth_writes.ts';
 import { NodeAuthService } from './auth_service.ts';
-import { CommandSubmitter } from './command_submitter.ts';
+import { CommandSubmitter, type CommandSubmitterOptions } from './command_submitter.ts';
 import { tracedWrite } from './forwarded_write.ts';
 import type { Forwarding } from './forwarding.ts';
 import { NodeLeaseService } from './lease_service.ts';
@@ -108,8 +108,7 @@ export interface KvServiceOptions {
   readonly lineage: LineageRecord;
   /** Throws if the node is stopping, has failed or was removed. */
   readonly checkOpen: () => void;
-  /** True while the disk is full and only writes that free space are accepted (disk_reserve.ts). */
-  readonly isDiskFull: () => boolean;
+  readonly space: CommandSubmitterOptions['space'];
   readonly onRemoved: () => void;
   readonly answerRepair: (operation: PeerOperation, body: Uint8Array) => Promise<Uint8Array>;
 }

@@ -2,9 +2,11 @@
  * Reserves the disk space that a store needs to recover from a full disk.
  *
  * Freeing space needs space: a delete must be logged and flushed, and compaction writes new files before
- * removing old ones. The store therefore rejects writes that could grow it once only `neededBytes` remain
- * (`released`), and resumes at a slightly higher threshold. Free space is remeasured after a share of it has
- * been written. Writes that get too far ahead wait for the next measurement.
+ * removing old ones. The store therefore stops writes that could grow it once only `neededBytes` remain
+ * (`released`), and resumes at a slightly higher threshold. Such writes wait while the store reclaims space
+ * (`isReclaiming`), and are rejected once it has nothing left to reclaim (`isExhausted`). Free space is
+ * remeasured after a share of it has been written. Writes that get too far ahead wait for the next
+ * measurement.
  *
  * Other processes may fill the disk too, so a zero-filled file holds part of the reserve. It scales with the
  * store and is truncated when space is low.
@@ -38,15 +40,20 @@ const FREE_FACTOR = 4;
 const RESUME_FACTOR = 1.25;
 /** Throttling starts when the space beyond `neededBytes` drops below this multiple of it. */
 const THROTTLE_FACTOR = 2;
+/** This share of `neededBytes` must be free at all times, for the log and a flush. */
+const HEADROOM_SHARE = 2 / 3;
 /**
  * Remeasure after writing the spare space divided by `REMEASURE_DIVISOR`. After the spare space divided by
- * `BLOCK_DIVISOR`, writes wait for the result.
+ * `BLOCK_DIVISOR`, writes wait for the result: each byte goes into the log and into a table.
  */
 const REMEASURE_DIVISOR = 8;
-const BLOCK_DIVISOR = 2;
+const BLOCK_DIVISOR = 3;
 const MIN_MEASURE_INTERVAL_BYTES = MIB;
 /** Bytes that may be written before the first measurement. */
 const MAX_UNMEASURED_BYTES = 8 * MIB;
+/** Reclaiming ends after this long without a gain in free space: if idle, and if still busy. */
+const IDLE_RECLAIM_MS = 1_000;
+const BUSY_RECLAIM_MS = 10_000;
 
 export interface DiskReserveOptions {
   readonly disk: Disk;
@@ -64,8 +71,12 @@ export interface DiskReserveOptions {
   readonly gate: SpaceGate;
   /** Whether a log write or a flush has run out of space. */
   readonly isFull: () => boolean;
-  /** Called when low-space mode, which accepts only writes that free space, turns on or off. */
-  readonly onReleased: (released: boolean) => void;
+  /** Whether work that may free space is pending: a history compaction, a flush or a merge. */
+  readonly isBusy: () => boolean;
+  /** Reads the monotonic clock. */
+  readonly nowMs: () => number;
+  /** Called when reclaiming ends in vain, and with false when writes resume. */
+  readonly onExhausted: (isExhausted: boolean) => void;
   readonly warn: (message: string, error: unknown) => void;
 }
 
@@ -74,9 +85,14 @@ export class DiskReserve {
   /** Size of the reserve file. Undefined until it is first checked. */
   #bytes: number | undefined;
   #released = false;
+  #isExhausted = false;
+  /** While reclaiming: the most free space so far, when it was reached, and when the store was last busy. */
+  #progress = { freeBytes: 0, gainedMs: 0, busyMs: 0 };
   #currentRound: Promise<void> | undefined;
   /** Bytes that can be written before space is low, as last measured. */
   #spareBytes = Number.POSITIVE_INFINITY;
+  /** Like `#spareBytes`, but without the space that the reserve file and a running merge still hold. */
+  #writableBytes = Number.POSITIVE_INFINITY;
   /** Free disk space, as last measured. */
   freeBytes: number | undefined;
   /** The `writtenBytes` thresholds for starting the next measurement and for blocking writes on it. */
@@ -104,12 +120,22 @@ export class DiskReserve {
     return this.#released;
   }
 
+  /** True while space is low and the store may still free enough by itself. Triggers measurements, too. */
+  get isReclaiming(): boolean {
+    return this.released && !this.#isExhausted;
+  }
+
+  /** True while space is low and the store has reclaimed what it can. */
+  get isExhausted(): boolean {
+    return this.#isExhausted;
+  }
+
   /** Bytes that can be written before space is low. */
   get spareBytes(): number {
     return this.#spareBytes;
   }
 
-  /** Starts a round unless one is running. Called about once a second. */
+  /** Starts a round unless one is running. Called about once a second, and every tick while reclaiming. */
   run(): void {
     this.#currentRound ??= this.#round()
       .catch((error: unknown) => this.#options.warn('the reserve for a full disk could not be kept', error))
@@ -128,10 +154,10 @@ export class DiskReserve {
     const bytes = this.#bytes ?? (await this.#loadState());
     await this.#measure();
     if (this.#released) {
-      if (!this.#canResume()) return;
+      if (!this.#canResume()) return this.#checkProgress();
       await this.#remove();
       this.#setReleased(false);
-    } else if (this.#spareBytes <= 0 || (isFull() && bytes > 0)) return this.#release();
+    } else if (this.#writableBytes <= 0 || (isFull() && bytes > 0)) return this.#release();
     // The log's full flag may be stale. It clears the next time the log allocates space.
     if (!isFull()) await this.#grow();
   }
@@ -143,11 +169,13 @@ export class DiskReserve {
     this.freeBytes = left;
     const neededBytes = this.#options.neededBytes();
     this.#spareBytes = Math.max(0, left + (this.#bytes ?? 0) + compactionTempBytes() - neededBytes);
-    // The space that compaction uses temporarily is not free yet, so also throttle on actual free space.
+    // The space that compaction uses temporarily is not free yet, so also limit writes by actual free space.
+    const headroomBytes = left - HEADROOM_SHARE * neededBytes;
+    this.#writableBytes = Math.min(this.#spareBytes, headroomBytes);
     const share = Math.min(this.#spareBytes / (THROTTLE_FACTOR * neededBytes), left / neededBytes);
     gate.pressure = this.#released ? 0 : Math.max(0, 1 - share);
     const after = (share: number): number =>
-      before + Math.max(MIN_MEASURE_INTERVAL_BYTES, this.#spareBytes / share);
+      before + Math.max(MIN_MEASURE_INTERVAL_BYTES, this.#writableBytes / share);
     this.#measureAtBytes = after(REMEASURE_DIVISOR);
     this.#holdAtBytes = after(BLOCK_DIVISOR);
   }
@@ -167,8 +195,23 @@ export class DiskReserve {
     return this.#bytes;
   }
 
+  #checkProgress(): void {
+    if (this.#isExhausted) return;
+    const { nowMs, isBusy, isFull, onExhausted } = this.#options;
+    const now = nowMs();
+    const freeBytes = this.freeBytes ?? 0;
+    if (freeBytes >= this.#progress.freeBytes + MIB)
+      this.#progress = { freeBytes, gainedMs: now, busyMs: now };
+    // Work that has itself run out of space frees nothing.
+    else if (isBusy() && !isFull()) this.#progress.busyMs = now;
+    const { gainedMs, busyMs } = this.#progress;
+    if (now - busyMs < IDLE_RECLAIM_MS && now - gainedMs < BUSY_RECLAIM_MS) return;
+    this.#isExhausted = true;
+    onExhausted(true);
+  }
+
   #canResume(): boolean {
-    return this.#spareBytes >= (RESUME_FACTOR - 1) * this.#options.neededBytes();
+    return this.#writableBytes >= (RESUME_FACTOR - 1) * this.#options.neededBytes();
   }
 
   async #remove(): Promise<void> {
@@ -223,7 +266,10 @@ export class DiskReserve {
     if (released === this.#released) return;
     this.#released = released;
     this.#options.gate.isShort = released;
-    this.#options.onReleased(released);
+    this.#isExhausted = false;
+    const now = this.#options.nowMs();
+    this.#progress = { freeBytes: this.freeBytes ?? 0, gainedMs: now, busyMs: now };
+    if (!released) this.#options.onExhausted(false);
   }
 }
 

@@ -259,9 +259,10 @@ export class ReadyLoop {
 
   /** Schedules a turn once the engine has caught up with its flushes or the log has allocated space. */
   #scheduleWhenWritable(): void {
-    if (this.#isStalled) return;
-    this.#isStalled = true;
     const { engine, log } = this.#options;
+    // On a full disk there is nothing to await, and the next tick retries.
+    if (this.#isStalled || log.diskFull || engine.noSpace) return;
+    this.#isStalled = true;
     (engine.behind ? engine.caughtUp() : log.waitForSpace()).then(
       () => {
         this.#isStalled = false;

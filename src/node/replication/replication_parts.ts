@@ -118,10 +118,12 @@ export class ReplicationParts {
       limits: config.limits,
       propose: (entries) => this.raft.propose(entries),
       hasCapacity: (bytes) => this.health.hasSpace(bytes),
-      isStalled: (bytes) =>
-        // On a full disk, proposals are rejected instead of stalled.
-        (engine.behind && !engine.noSpace) ||
-        (!log.diskFull && !log.hasSpace(Math.min(bytes, largestEntry) + ENTRY_OVERHEAD_BYTES)),
+      isStalled: (queuedBytes) => {
+        const bytes = Math.min(queuedBytes, largestEntry) + ENTRY_OVERHEAD_BYTES;
+        // On a disk that stays full, proposals are rejected instead of stalled.
+        if ((engine.behind && !engine.noSpace) || (!log.diskFull && !log.hasSpace(bytes))) return true;
+        return this.health.awaitsSpace(bytes);
+      },
       nowMs,
       slowWrites: new SlowWrites(config.log.slowCallMs, new BoundedWarnings(logger, ports.clock)),
     });

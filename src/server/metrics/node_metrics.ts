@@ -56,7 +56,7 @@ export function addStateMetrics(
   metrics.gauge(
     'kvorum_disk_reserve_in_use',
     '1 while the node lives on the room that it keeps for a full disk.',
-    () => Number(diskReserve.released),
+    () => Number(diskReserve.isExhausted),
   );
   metrics.gauge('kvorum_watches', 'Open watches.', () => watches.count);
   metrics.gauge(

@@ -44,6 +44,8 @@ import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
 /** Number of bytes written between throttle updates. */
 const THROTTLE_UPDATE_BYTES = 128 * 1024;
+/** Typical size of a record in a table, without its key and value. */
+const STORED_RECORD_BYTES = 16;
 /** A retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
 const ROW_SCAN_OPTIONS = {
@@ -150,7 +152,6 @@ export class StorageEngine implements Engine {
     return this.#throttle.limited && this.#throttle.delayMs(this.#clock.monotonicMs()) > 0;
   }
 
-  /** True while flushes are being retried because the disk is full. */
   get noSpace(): boolean {
     return this.#queue.noSpace;
   }
@@ -204,7 +205,7 @@ export class StorageEngine implements Engine {
       expiresAtMs,
     );
     const bytes = key.length + value.length;
-    if ((flags & FLAG_TOMBSTONE) === 0) this.history.put(bytes, version === 1);
+    if ((flags & FLAG_TOMBSTONE) === 0) this.history.put(bytes + STORED_RECORD_BYTES, version === 1);
     else this.history.deleted();
     this.#bytesSinceUpdate += bytes;
     if (this.#throttle.limited) this.#throttle.spend(bytes);

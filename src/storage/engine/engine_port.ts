@@ -123,6 +123,8 @@ export interface Engine extends KvEngine {
    * delay.
    */
   readonly behind: boolean;
+  /** True while flushes are being retried because the disk is full. */
+  readonly noSpace: boolean;
   /** Resolves when the caller should check `behind` again. Rejects if flushing fails permanently. */
   caughtUp(): Promise<void>;
   /**

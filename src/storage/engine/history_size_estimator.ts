@@ -6,12 +6,15 @@
  * large as the new one, and a deleted value to have the average size. Each sample (revision, bytes) holds the
  * cumulative superseded bytes. Values between samples are interpolated linearly.
  *
+ * The estimator also follows the growth of the live data, to report how much deletes have removed from it.
+ *
  * Invariants:
  * - Samples are in ascending order, and there are at most `MAX_SAMPLES`.
  * - History from before this process started is a single estimated sample.
  */
 const SAMPLE_INTERVAL_BYTES = 1024 * 1024;
-const MAX_SAMPLES = 1024;
+/** The default 1 GiB of recent history must fit without downsampling, which blurs `removableRevision`. */
+const MAX_SAMPLES = 2048;
 /** Versions superseded exactly at the compact revision are retained if they total at most this size. */
 const MAX_BOUNDARY_BYTES = 2 * SAMPLE_INTERVAL_BYTES;
 /** Window size of the moving average of value sizes. */
@@ -20,10 +23,14 @@ const AVERAGED_VALUES = 256;
 interface Sample {
   readonly revision: number;
   readonly bytes: number;
+  /** The highest `#growthBytes` from this sample to the next. */
+  peakBytes: number;
 }
 
 export class HistorySizeEstimator {
   #bytes = 0;
+  /** Bytes of new keys minus bytes of deleted keys since this process started. */
+  #growthBytes = 0;
   #averageValueBytes = 0;
   /** Number of values in the average, up to `AVERAGED_VALUES`. */
   #values = 0;
@@ -38,7 +45,7 @@ export class HistorySizeEstimator {
   /** The revision and byte count after the previous entry. */
   #revisionBefore = 0;
   #bytesBefore = 0;
-  #samples: Sample[] = [{ revision: 0, bytes: 0 }];
+  #samples: Sample[] = [{ revision: 0, bytes: 0, peakBytes: 0 }];
   #compactRevision = 0;
   /** The compact revision that the last flush passed to the tree. */
   #flushedRevision = 0;
@@ -56,12 +63,16 @@ export class HistorySizeEstimator {
       this.#values = AVERAGED_VALUES;
     }
     this.compacted(compactRevision);
-    // Keep the samples that this process has recorded, and place the earlier history below zero.
-    const counted = this.#samples.slice(1);
-    this.#samples = [{ revision: compactRevision, bytes: -bytes }];
-    this.#addSample(Math.max(this.#unsizedAfterRevision, this.#startRevision ?? revision), 0);
-    for (const sample of counted) this.#addSample(sample.revision, sample.bytes);
+    const startRevision = Math.max(this.#unsizedAfterRevision, this.#startRevision ?? revision);
+    if (startRevision > compactRevision) {
+      // Keep the samples that this process has recorded, and place the earlier history below zero.
+      const [first, ...counted] = this.#samples;
+      this.#samples = [{ revision: compactRevision, bytes: -bytes, peakBytes: 0 }];
+      this.#addSample(startRevision, 0, first!.peakBytes);
+      for (const sample of counted) this.#addSample(sample.revision, sample.bytes, sample.peakBytes);
+    }
     this.#bytes += this.#unsizedDeletes * versionBytes;
+    this.#growthBytes -= this.#unsizedDeletes * versionBytes;
     this.recordSample(revision);
   }
 
@@ -73,22 +84,30 @@ export class HistorySizeEstimator {
   put(bytes: number, isFirst: boolean): void {
     if (this.#values < AVERAGED_VALUES) this.#values++;
     this.#averageValueBytes += (bytes - this.#averageValueBytes) / this.#values;
-    if (!isFirst) this.#bytes += bytes;
+    if (!isFirst) {
+      this.#bytes += bytes;
+      return;
+    }
+    this.#growthBytes += bytes;
+    const last = this.#samples.at(-1)!;
+    if (this.#growthBytes > last.peakBytes) last.peakBytes = this.#growthBytes;
   }
 
   deleted(): void {
     if (this.#values === 0 && this.#unsizedDeletes++ === 0) this.#unsizedAfterRevision = this.#revisionBefore;
     this.#bytes += this.#averageValueBytes;
+    this.#growthBytes -= this.#averageValueBytes;
   }
 
-  /** Called after applying a log entry that ended at `revision`. */
+  /** Called after applying a log entry that ended at `revision`, which may be 0 if it wrote nothing. */
   applied(revision: number): void {
+    if (revision === 0) return;
     this.#startRevision ??= revision - 1;
     if (this.#bytes >= this.#nextSampleBytes) {
       // Add a sample just before a large entry, so that interpolation does not spread its bytes over earlier
       // revisions.
       if (this.#bytes - this.#bytesBefore >= this.#sampleIntervalBytes / 2)
-        this.#addSample(this.#revisionBefore, this.#bytesBefore);
+        this.#addSample(this.#revisionBefore, this.#bytesBefore, this.#samples.at(-1)!.peakBytes);
       this.recordSample(revision);
     }
     this.#revisionBefore = revision;
@@ -97,14 +116,16 @@ export class HistorySizeEstimator {
 
   /** Records a sample that attributes all bytes counted so far to revisions up to `revision`. */
   recordSample(revision: number): void {
-    this.#addSample(revision, this.#bytes);
+    this.#addSample(revision, this.#bytes, this.#growthBytes);
     this.#nextSampleBytes = this.#bytes + this.#sampleIntervalBytes;
   }
 
-  #addSample(revision: number, bytes: number): void {
+  #addSample(revision: number, bytes: number, peakBytes: number): void {
     if (revision <= this.#samples.at(-1)!.revision) return;
-    this.#samples.push({ revision, bytes });
+    this.#samples.push({ revision, bytes, peakBytes });
     if (this.#samples.length > MAX_SAMPLES) {
+      for (const [at, sample] of this.#samples.entries())
+        sample.peakBytes = Math.max(sample.peakBytes, this.#samples[at + 1]?.peakBytes ?? sample.peakBytes);
       this.#samples = this.#samples.filter((_, at) => at % 2 === 0 || at === this.#samples.length - 1);
       this.#sampleIntervalBytes *= 2;
     }
@@ -137,6 +158,22 @@ export class HistorySizeEstimator {
   /** Bytes of history that historical reads can still reach. */
   get keptBytes(): number {
     return this.#bytes - this.#bytesAt(this.#compactRevision);
+  }
+
+  /**
+   * Returns how far the live data is below its peak since `revision`. History from before this process
+   * started counts as deleted data, because its deletes cannot be told from its overwrites.
+   */
+  shrunkBytesSince(revision: number): number {
+    const since = Math.max(revision, this.#compactRevision);
+    const earlierBytes = -this.#bytesAt(since);
+    let peakBytes = earlierBytes > 0 ? earlierBytes : this.#growthBytes;
+    for (let at = this.#samples.length - 1; at >= 0; at--) {
+      const sample = this.#samples[at]!;
+      peakBytes = Math.max(peakBytes, sample.peakBytes);
+      if (sample.revision <= since) break;
+    }
+    return Math.max(0, peakBytes - this.#growthBytes);
   }
 
   /** Bytes of compacted history that the tree cannot discard until the next flush. */

@@ -166,7 +166,8 @@ export class RocksDbTree implements Tree {
   }
 
   stats(): TreeStats {
-    return { recordCount: this.#recordCount, sizeBytes: Math.max(this.#sizeBytes, this.#bufferedBytes) };
+    const sizeBytes = Math.max(this.#sizeBytes, this.#bufferedBytes);
+    return { recordCount: this.#recordCount, sizeBytes, isCompacting: this.#cleaning !== undefined };
   }
 
   /** Ends background work and snapshots, waits for reads and closes the database. */

@@ -34,6 +34,8 @@ import type { TableStore } from './table_store.ts';
 const RETRY_MS = 5_000;
 /** A compaction leaves free space for this many flushes, if possible. */
 const HEADROOM_FLUSHES = 3;
+/** With less free space than this multiple of its inputs, writes may wait for a merge: it runs unthrottled. */
+const URGENT_SPACE_FACTOR = 4;
 /** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
 const L0_SLOWDOWN_FACTOR = 2;
 const L0_STALL_FACTOR = 5;
@@ -274,6 +276,11 @@ export class Compactor {
     if (compaction.kind === 'move') return compaction;
     const { disk, store, tables, pickerOptions, damaged } = this.#options;
     const freeBytes = await disk.spaceLeftBytes(store.directory);
+    if (
+      freeBytes <
+      URGENT_SPACE_FACTOR * Math.max(tables.tableSizeBytes, bytesOfTables(compaction.inputs.flat()))
+    )
+      this.#limiter.setRate(Number.POSITIVE_INFINITY);
     const { levels, compactRevision } = store;
     // Assume that a small store has small flushes.
     const flushBytes = Math.min(tables.tableSizeBytes, bytesOfTables(levels.all()));

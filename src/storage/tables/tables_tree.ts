@@ -302,7 +302,7 @@ export class TablesTree implements Tree {
       if (info.fileBytes > largestFileBytes) largestFileBytes = info.fileBytes;
     }
     const liveBytes = liveBytesOf(levels);
-    const { compactionTempBytes } = this.#compactor;
+    const { compactionTempBytes, running: isCompacting } = this.#compactor;
     const metrics = treeMetrics(this.tableStats());
     const { commitSeconds } = this.#store;
     return {
@@ -311,6 +311,7 @@ export class TablesTree implements Tree {
       liveBytes,
       largestFileBytes,
       compactionTempBytes,
+      isCompacting,
       commitSeconds,
       metrics,
     };

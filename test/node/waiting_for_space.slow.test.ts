@@ -1,0 +1,102 @@
+/** Tests that writes wait, and are not rejected, while the store can free disk space by itself. */
+import * as assert from 'uvu/assert';
+import type { ConfigInput } from '../../src/config.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { codeOf } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
+
+const KIB = 1024;
+const MIB = 1024 * KIB;
+const VALUE = new Uint8Array(300 * KIB);
+
+async function withLab(
+  diskMiB: readonly number[],
+  use: (lab: ClusterLab) => Promise<void>,
+  config: ConfigInput = {},
+): Promise<void> {
+  const disks = new Map(diskMiB.map((size, i) => [i + 1, new MemoryDisk({ capacityBytes: size * MIB })]));
+  const lab = await ClusterLab.start(diskMiB.length, config, disks);
+  try {
+    await use(lab);
+  } finally {
+    await lab.stop();
+  }
+}
+
+/** Lets another process take the node's disk but for `leftBytes`, and waits until the node reclaims. */
+async function takeSpace(lab: ClusterLab, id: number, leftBytes: number): Promise<void> {
+  const disk = lab.disks.get(id)!;
+  await until(() => {
+    if (lab.node(id).node.parts.diskReserve.released) return true;
+    disk.capacityBytes = disk.usedBytes() + leftBytes;
+    return false;
+  }, 'low space');
+}
+
+for (const nodes of [1, 3])
+  test(`accepts every overwrite of one key when the writes exceed the disks of ${nodes} nodes`, () =>
+    withLab(new Array(nodes).fill(16), async (lab) => {
+      const { store } = await lab.leader();
+      for (let i = 0; i < 200; i++) await store.put('key', VALUE);
+      assert.is((await store.getEntry('key'))?.version, 200);
+    }));
+
+test('accepts every write and keeps recent history when a backup stalls', () =>
+  withLab([32], async (lab) => {
+    const { store, node } = lab.node(1);
+    await node.service.archiveLog({ reader: 'a', from: 1, archived: 0, maxBytes: 1, waitMs: 0 });
+    for (let i = 0; i < 100; i++) {
+      await store.put('key', VALUE);
+      assert.not(node.parts.diskReserve.released, `put ${i}`);
+      await sleep(20);
+    }
+  }));
+
+test('keeps the order of calls, and counts them as pending, when writes wait for space', () =>
+  withLab([32], async (lab) => {
+    const { store, node } = lab.node(1);
+    await store.put('key', VALUE);
+    await takeSpace(lab, 1, 512 * KIB);
+    const writes = Promise.all([store.put('key', 'late'), store.delete('key')]);
+    await sleep(100);
+    assert.ok(node.pending);
+    lab.disks.get(1)!.capacityBytes = 32 * MIB;
+    await writes;
+    assert.is(await store.get('key'), undefined);
+  }));
+
+test('rejects waiting writes at their deadline, past the memory limit, and when no space can be freed', () =>
+  withLab(
+    [32],
+    async (lab) => {
+      const { store, node } = lab.node(1);
+      await store.put('key', VALUE);
+      await takeSpace(lab, 1, 512 * KIB);
+      assert.is(await codeOf(store.put('key', 'x', { timeoutMs: 300 })), 'NO_SPACE');
+      assert.is(node.service.status().health, 'ok');
+      const codes = await Promise.all([codeOf(store.put('a', VALUE)), codeOf(store.put('b', VALUE))]);
+      assert.equal(codes, ['NO_SPACE', 'OVERLOADED']);
+      assert.is(node.service.status().health, 'NO_SPACE');
+    },
+    { node: { maxPendingBytes: 400 * KIB } },
+  ));
+
+test('accepts every write when only the followers run low on space that they can free', () =>
+  withLab([32, 32, 32], async (lab) => {
+    const leader = await lab.leader();
+    const followers = [...lab.nodes.keys()].filter((id) => id !== leader.id);
+    for (let i = 0; i < 20; i++) await leader.store.put('key', VALUE);
+    await Promise.all(followers.map((id) => takeSpace(lab, id, 1.5 * MIB)));
+    for (let i = 0; i < 30; i++) {
+      await leader.store.put('key', 'small');
+      await sleep(100);
+    }
+    assert.ok(followers.every((id) => !lab.node(id).node.parts.diskReserve.released));
+  }));
+
+test.run();
