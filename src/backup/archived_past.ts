@@ -17,6 +17,7 @@ import { coverageOf } from './archive/coverage.ts';
 import type { EncryptionKey } from './archive/encryption_key.ts';
 import { markReading } from './archive/reading_mark.ts';
 import { planRestore, type RestorePlan, type RestorePoint } from './archive/restore_plan.ts';
+import { assertReliableTime } from './clock_record.ts';
 
 export interface OpenedArchive {
   readonly target: ArchiveTarget;
@@ -54,6 +55,7 @@ export async function readArchivedPast<T>(
   const reader = new ArchiveReader(target, key);
   const archive = await readArchive(target);
   const { generations } = archive.coverage;
+  if (moment.timeMs !== undefined) await assertReliableTime(target, archive.coverage, moment.timeMs);
   let plan = planRestore(archive.coverage, moment);
   const { generation, notes } = plan;
   const parent = generations.find(({ name }) => name === generation)!;

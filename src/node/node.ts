@@ -198,7 +198,6 @@ export class KvorumNode {
       watches: this.#watches,
       pinnedRevisions,
       ports,
-      storeClock: replication.storeClock,
       ...{ passwords: options.passwords, jwt: options.jwt, tracer: options.tracer },
       pendingInstall,
       expireKeys: () => this.#duties.expireKeys(),
@@ -227,6 +226,7 @@ export class KvorumNode {
 
   async #start(): Promise<void> {
     const { ports, config, logger } = this.#options;
+    await this.#replication.clockCheck.load();
     await this.#checks.start.begin();
     await this.#replication.transport.start({
       frame: ({ from, payload }) => {
@@ -277,8 +277,9 @@ export class KvorumNode {
         this.#maintenanceDuties.run();
       }),
       timers.every(HOUSEKEEPING_MS, () => {
-        const { readyLoop, snapshots } = this.#replication;
+        const { readyLoop, snapshots, clockCheck } = this.#replication;
         if (readyLoop.failed) return;
+        clockCheck.run();
         this.#diskReserve.run();
         this.#checks.run();
         this.features.run();
@@ -439,7 +440,7 @@ export class KvorumNode {
     this.#repair.close();
     this.#failPendingCalls();
     await Promise.all([this.#replication.transport.close(), this.#checks.start.close()]);
-    await this.#diskReserve.idle();
+    await Promise.all([this.#diskReserve.idle(), this.#replication.clockCheck.close()]);
     const ends = [readyLoop.stop(), applier.pause()];
     // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.
     await this.#storage.close();

@@ -85,10 +85,11 @@ export class ClusterLab {
   }
 
   /** Starts a stopped node on its existing disk, or on a new disk if it has none. */
-  async startNode(id: number): Promise<LabNode> {
+  async startNode(id: number, wallOffsetMs = 0): Promise<LabNode> {
     const disk = this.disks.get(id) ?? new MemoryDisk();
     this.disks.set(id, disk);
     const ports = new PausablePorts(this.speedup);
+    ports.wallOffsetMs = wallOffsetMs;
     const ended: LabNode['ended'] = { reason: undefined, is: false };
     const node = await KvorumNode.start({
       path: `node-${id}`,

@@ -9,7 +9,9 @@ import { testPorts } from '../virtual_time.ts';
 const SPEEDUP_THRESHOLD_MS = 100;
 
 export class PausablePorts implements Ports {
-  readonly clock = testPorts.clock;
+  /** The error of this node's wall clock. */
+  wallOffsetMs = 0;
+  readonly clock = { ...testPorts.clock, wallMs: (): number => testPorts.clock.wallMs() + this.wallOffsetMs };
   readonly random = testPorts.random;
   readonly timers: Timers;
   #paused = false;

@@ -124,6 +124,8 @@ test('a crash, all crashes, a stop and a power cut: the node comes back by itsel
 
 test('a power cut while a node stops leaves a disk that comes back with the machine', () =>
   scene(3, async ({ world, begin }) => {
+    // Let the writes of the first term finish, so that the fault hits the stop.
+    await world.sleep(100);
     await begin({ kind: 'powerCutAt', durationMs: 2_000, node: 'leader', operations: 1, loss: 'all' });
     const leader = world.leader()!;
     await begin({ kind: 'stop', durationMs: 500, node: leader.id });
@@ -152,6 +154,8 @@ test('a pause, and clocks that jump and drift', () =>
 for (const kind of ['writeError', 'syncError'] as const) {
   test(`a disk that fails a ${kind === 'writeError' ? 'write' : 'sync'} ends its node, which comes back`, () =>
     scene(3, async ({ world, begin, told }) => {
+      // Let the writes of the first term finish, so that the fault hits the log.
+      await world.sleep(100);
       await begin({ kind, durationMs: 1_000, node: 2, nth: 1, loss: 'all' });
       await world.client('client').store.put('a', '1');
       await world.until(() => world.node(2).lives === 2 && world.node(2).isUp, 'node 2 is back');

@@ -12,11 +12,13 @@ import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
 import { parseGeneration } from '../archive/archive_format.ts';
 import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';
 import { readRecords } from '../archive/generation_record.ts';
+import { ClockRecorder } from '../clock_record.ts';
 import { ArchiveSession, isFatalError, type SessionOptions } from './archive_session.ts';
 import { pause } from './pause.ts';
 import { probeTarget } from './probe_target.ts';
 
 const RETRY_MS = 2_000;
+const CLOCK_CHECK_MS = 1_000;
 /** The grace period for requests in flight when the archiver stops. */
 const STOP_GRACE_MS = 20_000;
 
@@ -213,11 +215,12 @@ export class Archiver {
     this.#session = session;
     this.#state = 'archiving';
     const renewing = this.#renew(holdsLease, leaseTtlMs / 4, stopSignal);
+    const recording = this.#recordClock(stopSignal);
     try {
       await session.run(stopSignal);
     } finally {
       stopSession();
-      await renewing;
+      await Promise.all([renewing, recording]);
       this.#session = undefined;
       this.#state = 'starting';
       // If the release fails, the next archiver waits for the lease to expire.
@@ -227,6 +230,17 @@ export class Archiver {
     }
     logger.info('archived everything that was fetched', { ...session.progress });
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
+  }
+
+  async #recordClock(signal: AbortSignal): Promise<void> {
+    const { source, ports } = this.#options;
+    const statuses = source.statuses?.bind(source, signal);
+    if (statuses === undefined) return;
+    const recorder = new ClockRecorder({ ...this.#options, statuses });
+    while (!signal.aborted) {
+      await recorder.update();
+      await pause(ports, CLOCK_CHECK_MS, signal);
+    }
   }
 
   async #renew(holdsLease: () => Promise<boolean>, everyMs: number, stopSignal: AbortSignal): Promise<void> {

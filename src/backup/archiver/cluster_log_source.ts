@@ -10,6 +10,7 @@ import { snapshotOfCluster } from '../../client/cluster/cluster_snapshot.ts';
 import { plainCall } from '../../client/cluster/plain_call.ts';
 import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
 import { KvError } from '../../errors.ts';
+import { readStatuses } from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {
   type LogPage,
@@ -17,6 +18,7 @@ import {
   readLogPage,
   writeLogPageRequest,
 } from '../../wire/client/log_page_codec.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 import type { LogSource } from './log_source.ts';
 
 /** The response timeout, added to the time that the node may wait for a new entry. */
@@ -27,6 +29,8 @@ export class ClusterLogSource implements LogSource {
   readonly #connect: () => ClusterClient;
   readonly #reader: string;
   #client: ClusterClient | undefined;
+  /** A separate client, because only a page request may bind `#client` to a cluster. */
+  #statusClient: ClusterClient | undefined;
 
   /** @param reader An id shared by all archivers of one archive, because they share their progress. */
   constructor(connect: () => ClusterClient, reader: string) {
@@ -58,8 +62,16 @@ export class ClusterLogSource implements LogSource {
     return snapshotOfCluster(this.#client, { signal });
   }
 
+  async statuses(signal: AbortSignal): Promise<readonly NodeStatus[]> {
+    this.#statusClient ??= this.#connect();
+    const call = plainCall({ opcode: OPCODE.CLUSTER_STATUS, read: readStatuses });
+    return this.#statusClient.call(call, { signal });
+  }
+
   close(): void {
     this.#client?.close();
     this.#client = undefined;
+    this.#statusClient?.close();
+    this.#statusClient = undefined;
   }
 }

@@ -1,6 +1,7 @@
 /** The interface through which the archiver reads from a cluster. */
 import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
 import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 export interface LogSource {
   /**
@@ -11,4 +12,6 @@ export interface LogSource {
   page(request: Omit<LogPageRequest, 'reader'>, signal: AbortSignal): Promise<LogPage>;
   /** Fetches a snapshot from the cluster that served the last page. */
   snapshot(signal: AbortSignal): Promise<StoreSnapshot>;
+  /** Fetches the status of every reachable member. Without it, the archive records no wrong clock. */
+  statuses?(signal: AbortSignal): Promise<readonly NodeStatus[]>;
 }

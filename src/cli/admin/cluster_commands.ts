@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
+import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { alarmText } from '../terminal/alarm_text.ts';
@@ -130,7 +131,12 @@ export function statusTable(nodes: readonly NodeStatus[]): string {
     ]);
   }
   const alarms = new Set(nodes.flatMap((node) => node.alarms.map(alarmText)));
-  return [table(rows), ...alarms].join('\n');
+  const clocks = nodes.flatMap((node) => {
+    const clock = clockStatusOf(node);
+    if (clock?.isOff !== true) return [];
+    return `${offsetText(clock.offsetMs, `the wall clock of node ${node.id}`)}: it rejects reads at a time`;
+  });
+  return [table(rows), ...alarms, ...clocks].join('\n');
 }
 
 /** @param nodes The node statuses, if available. They include each node's view of its peers. */

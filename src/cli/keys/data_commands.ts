@@ -19,7 +19,7 @@ import { reportTtl } from '../terminal/times.ts';
 import { deletePrefix } from './delete_prefix.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
 import { parseLeaseId } from './lease_commands.ts';
-import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
+import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 
 interface DeleteFlags {
   readonly prefix?: boolean;
@@ -62,7 +62,7 @@ export function addDataCommands(program: Command): void {
       '\nExamples:\n  kvorum get colour\n  kvorum get logo > logo.png\n  kvorum get colour --json\n  kvorum get colour --level eventual',
     )
     .action((key: string, flags: ReadFlags & { prefix?: boolean }) =>
-      withStore(globals(), async (store) => {
+      withStoreToRead(globals(), flags, async (store) => {
         if (flags.prefix === true)
           return printEntries(
             store.scan({ ...readOptions(flags), prefix: parseKeyArgument(key) }),

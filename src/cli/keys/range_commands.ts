@@ -7,10 +7,10 @@
 import type { Command } from 'commander';
 import type { CountOptions, Key, KeyEntry, RangeView, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { note, parseKeyArgument, print, printJson } from '../terminal/output.ts';
 import { printEntries } from './entry_format.ts';
-import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
+import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 
 interface RangeFlags extends ReadFlags {
   start?: string;
@@ -58,7 +58,7 @@ export function addRangeCommands(program: Command): void {
         '  kvorum scan user/ --sort-by mod-revision --reverse --limit 5   what was changed last',
     )
     .action((prefix: string | undefined, flags: ScanFlags) =>
-      withStore(globals(), (store) => showEntries(store, parseRangeFlags(prefix, flags), flags)),
+      withStoreToRead(globals(), flags, (store) => showEntries(store, parseRangeFlags(prefix, flags), flags)),
     );
 
   withRangeFlags(program.command('ls'))
@@ -67,7 +67,7 @@ export function addRangeCommands(program: Command): void {
     .option('--limit <n>', 'at most so many')
     .addHelpText('after', '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10')
     .action((prefix: string | undefined, flags: ScanFlags) =>
-      withStore(globals(), (store) =>
+      withStoreToRead(globals(), flags, (store) =>
         showEntries(store, parseRangeFlags(prefix, flags), { ...flags, keysOnly: true }),
       ),
     );
@@ -76,7 +76,7 @@ export function addRangeCommands(program: Command): void {
     .description('print how many keys there are')
     .addHelpText('after', '\nExamples:\n  kvorum count\n  kvorum count user/')
     .action((prefix: string | undefined, flags: RangeFlags) =>
-      withStore(globals(), async (store) => {
+      withStoreToRead(globals(), flags, async (store) => {
         const count = await store.count(parseRangeFlags(prefix, flags));
         if (globals().json) printJson({ count });
         else print(String(count));

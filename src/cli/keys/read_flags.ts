@@ -1,8 +1,9 @@
 /** Flags shared by all read commands: the consistency level, and the revision or time to read at. */
 import type { Command } from 'commander';
-import type { ReadCallOptions } from '../../client/types/store_types.ts';
+import type { ReadCallOptions, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { positiveInteger } from '../endpoints.ts';
+import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { storeClockOffsetMs } from '../store_time.ts';
 
 export interface ReadFlags {
   level?: string;
@@ -20,6 +21,16 @@ export function withReadFlags(command: Command): Command {
       '--at-time <time>',
       'read the store as of a time: milliseconds, or a date such as 2026-05-01T12:00Z',
     );
+}
+
+/** Like `withStore`, but first rejects `--at-time` if this machine and the store disagree on the time. */
+export async function withStoreToRead(
+  globals: GlobalOptions,
+  flags: ReadFlags,
+  use: (store: Store) => Promise<void>,
+): Promise<void> {
+  if (readOptions(flags).atTimeMs !== undefined) await storeClockOffsetMs(globals, '--at-time');
+  return withStore(globals, use);
 }
 
 /** @throws KvError INVALID_ARGUMENT */

@@ -10,6 +10,7 @@ import type { PrefixDifference } from '../../backup/restore_prefix.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import type { ReplayTarget } from '../../node/offline/replay.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
+import { storeClockOffsetMs } from '../store_time.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
 import { displayKey, note, parseKeyArgument, print, printJson, table } from '../terminal/output.ts';
 import { type ConfigFlag, offlineConfig } from './offline_config.ts';
@@ -33,17 +34,16 @@ export async function restorePrefixCommand(
   flags: PrefixFlags,
   moment: ReplayTarget,
 ): Promise<void> {
-  const [{ prefixDifference, restorePrefix }, { realPorts }] = await Promise.all([
-    import('../../backup/restore_prefix.ts'),
-    import('../../real_ports.ts'),
-  ]);
+  const { prefixDifference, restorePrefix } = await import('../../backup/restore_prefix.ts');
   const prefix = parseKeyArgument(flags.prefix ?? '');
   const mode: RestoreMode = flags.exact === true ? 'exact' : flags.replace === true ? 'replace' : 'missing';
   const isJson = globals.json === true;
+  const offsetMs = await storeClockOffsetMs(globals, moment.timeMs === undefined ? undefined : '--at');
+  const clock = { wallMs: (): number => Date.now() + offsetMs };
   await withStore(globals, async (store) => {
     const past = await openPastKeys(store, prefix, flags, moment, isJson);
     try {
-      const options = { store, prefix, mode, clock: realPorts().clock, past: () => past.read() };
+      const options = { store, prefix, mode, clock, past: () => past.read() };
       const difference = await prefixDifference(options);
       if (!isJson) print(differenceTable(difference, mode));
       const count = countWrites(difference, mode);

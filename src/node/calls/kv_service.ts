@@ -52,6 +52,7 @@ import type {
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { LineageRecord } from '../directory/lineage_record.ts';
 import type { Applier } from '../replication/applier.ts';
+import type { ClockCheck } from '../replication/clock_check.ts';
 import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 import type { ReadBarrier } from '../replication/read_barrier.ts';
 import type { ReadyLoop } from '../replication/ready_loop.ts';
@@ -94,6 +95,7 @@ export interface KvServiceOptions {
   readonly maintenance: MaintenanceService;
   readonly ports: Ports;
   readonly storeClock: StoreClock;
+  readonly clockCheck: ClockCheck;
   /** The password hasher. Defaults to scrypt, run off the main thread. */
   readonly passwords: Passwords | undefined;
   readonly jwt: JwtTokens | undefined;

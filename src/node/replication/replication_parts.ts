@@ -10,6 +10,7 @@ import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
 import type { Tracer } from '../../observability/tracing/tracer.ts';
 import { Raft } from '../../raft/raft.ts';
 import type { Configuration } from '../../raft/types.ts';
+import { clockMetrics } from '../../wire/messages/clock_status.ts';
 import { MARK_BYTES } from '../../wire/messages/lineage.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import { Health } from '../health.ts';
@@ -18,6 +19,7 @@ import { encodeNodeState } from '../node_state.ts';
 import { GuardedTransport } from '../upgrade/guarded_transport.ts';
 import { Waiters } from '../waiters.ts';
 import { Applier } from './applier.ts';
+import { ClockCheck } from './clock_check.ts';
 import { Proposals } from './proposals.ts';
 import { ReadBarrier } from './read_barrier.ts';
 import { ReadyLoop } from './ready_loop.ts';
@@ -55,6 +57,7 @@ export class ReplicationParts {
   readonly snapshots: Snapshots;
   readonly readyLoop: ReadyLoop;
   readonly storeClock: StoreClock;
+  readonly clockCheck: ClockCheck;
   readonly tracer: Tracer | undefined;
 
   constructor(options: NodeOptions, storage: NodeStorage, hooks: ReplicationHooks) {
@@ -153,6 +156,9 @@ export class ReplicationParts {
       retryMs: config.raft.electionTicks * tickMs,
     });
     this.storeClock = new StoreClock(ports.clock, () => stateMachine.timeMs);
+    const { storeClock } = this;
+    this.clockCheck = new ClockCheck({ ...options, clock: ports.clock, storeClock, store: stateMachine });
+    this.health.metrics.push(() => clockMetrics(this.clockCheck.status));
     this.readyLoop = new ReadyLoop({
       raft: this.raft,
       log,

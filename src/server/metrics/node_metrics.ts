@@ -40,13 +40,18 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
 
 export function addStateMetrics(
   metrics: Metrics,
-  { storage, watches, diskReserve, checks }: NodeParts,
+  { storage, watches, diskReserve, checks, replication }: NodeParts,
 ): void {
   const { stateMachine } = storage;
   metrics.counter(
     'kvorum_hash_ranges_confirmed_total',
     'Key ranges whose hash a peer has confirmed.',
     () => checks.hashes.confirmedRanges,
+  );
+  metrics.gauge(
+    'kvorum_clock_offset_seconds',
+    'Store clock minus wall clock. Beyond 2 either way, the node rejects reads at a time.',
+    () => replication.clockCheck.status.offsetMs / 1_000,
   );
   metrics.gauge(
     'kvorum_disk_free_bytes',

@@ -21,6 +21,7 @@ import type {
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
 import type { Applier } from '../../replication/applier.ts';
+import type { ClockCheck } from '../../replication/clock_check.ts';
 import type { PinnedRevisions } from '../../replication/pinned_revisions.ts';
 import type { ReadBarrier } from '../../replication/read_barrier.ts';
 import type { ReadyLoop } from '../../replication/ready_loop.ts';
@@ -39,6 +40,7 @@ export interface KeyReadsOptions {
   readonly waiters: Waiters;
   readonly pinnedRevisions: PinnedRevisions;
   readonly storeClock: StoreClock;
+  readonly clockCheck: ClockCheck;
   readonly gate: AuthGate;
   readonly electionTimeoutMs: number;
   /** Deletes expired keys. Resolves when the attempt ends, even if it failed. */
@@ -183,9 +185,9 @@ export class KeyReads {
   #get(request: GetRequest, options: CallOptions | undefined, isRetry = false): MaybePromise<GetResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkKeys(options?.identity, request.key, undefined);
-    const { engine, stateMachine, storeClock } = this.#options;
+    const { engine, stateMachine } = this.#options;
     const { revision } = stateMachine;
-    const found = engine.get(request.key, revisionToRead(request, stateMachine, storeClock));
+    const found = engine.get(request.key, this.#revisionToRead(request));
     if (found instanceof Promise)
       return found.then((record) => this.#finishGet({ revision, record }, request, options, isRetry));
     const answer = { revision, record: found };
@@ -193,6 +195,12 @@ export class KeyReads {
     if (found === undefined || (found.expiresAtMs === 0 && found.value.length <= LARGE_VALUE_BYTES))
       return answer;
     return this.#finishGet(answer, request, options, isRetry);
+  }
+
+  #revisionToRead(request: ReadOptions): number {
+    const { stateMachine, storeClock, clockCheck } = this.#options;
+    if (request.atTimeMs !== undefined) clockCheck.assertReliable(request.atTimeMs);
+    return revisionToRead(request, stateMachine, storeClock);
   }
 
   #finishGet(
@@ -250,8 +258,8 @@ export class KeyReads {
   ): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
-    const { engine, pinnedRevisions, stateMachine, storeClock } = this.#options;
-    const revision = revisionToRead(request, stateMachine, storeClock);
+    const { engine, pinnedRevisions } = this.#options;
+    const revision = this.#revisionToRead(request);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
     // Pin the revision only if the client may request another page.

@@ -1,0 +1,65 @@
+/** Tests the archive's record of a wrong store clock, and the restore times that it rejects. */
+import * as assert from 'uvu/assert';
+import { coverageOf } from '../../src/backup/archive/coverage.ts';
+import { assertReliableTime, ClockRecorder } from '../../src/backup/clock_record.ts';
+import { clockMetrics } from '../../src/wire/messages/clock_status.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { codeOf } from '../outcomes.ts';
+import { RecordedLogger } from '../recorded_logger.ts';
+import { test } from '../suite.ts';
+import { testPorts } from '../virtual_time.ts';
+import { MemoryTarget } from './archive_lab.ts';
+
+const REJECTED = 'INVALID_ARGUMENT';
+
+function setUp() {
+  const target = new MemoryTarget();
+  const state = { nowMs: 1_000_000, clusterId: '1', storeAheadMs: 0, isOff: false, reliableFromMs: 0 };
+  const clock = { wallMs: () => state.nowMs, monotonicMs: () => state.nowMs };
+  const statuses = async (): Promise<NodeStatus[]> => {
+    const metrics = clockMetrics({ ...state, timeMs: state.nowMs + state.storeAheadMs, offsetMs: 0 });
+    return [{ role: 'leader', clusterId: state.clusterId, metrics } as NodeStatus];
+  };
+  const logger = new RecordedLogger();
+  const recorder = new ClockRecorder({ target, ports: { ...testPorts, clock }, logger, statuses });
+  /** Updates the record, and returns the outcomes of restores at the given times. */
+  const outcomes = async (changes: Partial<typeof state>, ...times: number[]): Promise<string[]> => {
+    Object.assign(state, changes);
+    await recorder.update();
+    return Promise.all(times.map((timeMs) => codeOf(assertReliableTime(target, coverageOf([]), timeMs))));
+  };
+  return { target, outcomes };
+}
+
+test('rejects all times while the leader reports an offset, and earlier ones afterwards', async () => {
+  const { target, outcomes } = setUp();
+  assert.equal(await outcomes({}, 5), ['fine']);
+  assert.is(await target.get('clock.json'), undefined);
+  assert.equal(await outcomes({ isOff: true }, 5, 2_000_000), [REJECTED, REJECTED]);
+  assert.equal(await outcomes({ isOff: false, reliableFromMs: 500 }, 499, 500), [REJECTED, 'fine']);
+  assert.equal(await outcomes({ reliableFromMs: 0 }, 499), [REJECTED], 'a new leader knows less');
+});
+
+test("rejects times while the store clock differs from the archiver's clock", async () => {
+  const { outcomes } = setUp();
+  assert.equal(await outcomes({ storeAheadMs: -60_000 }, 5), [REJECTED]);
+  assert.equal(await outcomes({ storeAheadMs: 1_000 }, 5), ['fine']);
+});
+
+test('keeps rejecting the times of a cluster that was replaced while its clock was off', async () => {
+  const { outcomes } = setUp();
+  await outcomes({ isOff: true });
+  assert.equal(await outcomes({ isOff: false, clusterId: '2' }, 999_999, 1_000_000), [REJECTED, 'fine']);
+});
+
+test('rewrites a record that was removed or damaged', async () => {
+  const { target, outcomes } = setUp();
+  await outcomes({ reliableFromMs: 500 });
+  await target.delete('clock.json');
+  assert.equal(await outcomes({ nowMs: 2_000_000 }, 499, 500), [REJECTED, 'fine']);
+  await target.put('clock.json', Buffer.from('{'));
+  assert.equal(await outcomes({}, 3_000_000), [REJECTED]);
+  assert.equal(await outcomes({ nowMs: 3_000_000 }, 2_999_999, 3_000_000), [REJECTED, 'fine']);
+});
+
+test.run();

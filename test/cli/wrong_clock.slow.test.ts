@@ -1,0 +1,93 @@
+/** Tests the commands that name a time against a server whose clock, or whose caller's clock, is wrong. */
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import * as assert from 'uvu/assert';
+import { ClusterLogSource } from '../../src/backup/archiver/cluster_log_source.ts';
+import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
+import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
+import { connect, resolveTransport } from '../../src/connect.ts';
+import { silentLogger } from '../../src/observability/logger.ts';
+import { realPorts } from '../../src/real_ports.ts';
+import { startServer } from '../../src/server.ts';
+import { startArchiver } from '../backup/archive_lab.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
+import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
+
+const HOUR_MS = 3_600_000;
+const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
+const UNDO = ['restore', '--into-cluster', '--prefix', 'app/', '--exact', '--yes'];
+const data = temporaryDirectory();
+const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' } };
+
+/** Runs a command whose clock is `aheadMs` fast. Returns its exit status and all its output. */
+function run(address: string, args: readonly string[], aheadMs = 0): Promise<string> {
+  const skew = `data:text/javascript,const now = Date.now; Date.now = () => now() + ${aheadMs};`;
+  return new Promise((resolve) =>
+    execFile(process.execPath, ['--import', skew, MAIN, '--endpoints', address, ...args], (error, out, err) =>
+      resolve(`exit ${error?.code ?? 0}\n${out}${err}`),
+    ),
+  );
+}
+
+async function withServer(
+  name: string,
+  use: (store: Store, address: string) => Promise<unknown>,
+): Promise<void> {
+  const server = await startServer({ path: `${data}/${name}`, logger: silentLogger, config });
+  try {
+    const store = await connect({ endpoints: [server.clientAddress] });
+    await use(store, server.clientAddress).finally(() => store.close());
+  } finally {
+    await server.stop();
+  }
+}
+
+async function archiveOnce(address: string, directory: string): Promise<void> {
+  const ports = realPorts();
+  const transport = await resolveTransport({ endpoints: [address] });
+  const source = new ClusterLogSource(() => new ClusterClient({ ...transport, ports, name: 'test' }), 'test');
+  const target = new DirectoryTarget(directory, ports);
+  await target.prepare();
+  const running = startArchiver(target, source, { ports });
+  try {
+    await until(() => existsSync(`${directory}/clock.json`), 'the record of the clock');
+  } finally {
+    await running.stop();
+    source.close();
+  }
+}
+
+test('rejects a time, and restores the right TTL, when the clock of the caller is wrong', () =>
+  withServer('caller', async (store, address) => {
+    const { revision } = await store.put('app/a', '1', { ttlMs: HOUR_MS });
+    const before = (await store.getEntry('app/a'))?.expiresAtMs ?? 0;
+    await store.delete('app/a');
+    const rejected = /^exit [1-9][\s\S]*the store clock is .* behind this machine's clock/;
+    assert.match(await run(address, [...UNDO, '--at', '121 min ago'], 2 * HOUR_MS), rejected);
+    assert.match(await run(address, ['count', '--at-time', String(Date.now())], 2 * HOUR_MS), rejected);
+    assert.match(await run(address, [...UNDO, '--revision', `${revision}`], 2 * HOUR_MS), 'keys restored: 1');
+    assert.ok(Math.abs(((await store.getEntry('app/a'))?.expiresAtMs ?? 0) - before) < HOUR_MS / 60);
+  }));
+
+test('shows the offset and rejects --at, also from an archive, when one start had a fast clock', async () => {
+  const { now } = Date;
+  Date.now = () => now() + 2 * HOUR_MS;
+  await withServer('ahead', (store) => store.put('other', '1')).finally(() => {
+    Date.now = now;
+  });
+  await withServer('ahead', async (store, address) => {
+    await store.put('app/a', 'good');
+    const at = ['--at', new Date().toISOString()];
+    assert.match(await run(address, ['status']), /the store clock is .* ahead of the wall clock of node 1/);
+    assert.match(await run(address, [...UNDO, ...at]), /^exit [1-9][\s\S]*cannot map the time to a revision/);
+    await archiveOnce(address, `${data}/archive`);
+    const fromArchive = await run(address, [...UNDO, ...at, '--from', `${data}/archive`]);
+    assert.match(fromArchive, /^exit [1-9][\s\S]*disagreed with the wall clock until the end of the archive/);
+    assert.is(await store.count({ prefix: 'app/' }), 1);
+  });
+});
+
+test.run();
