@@ -4,7 +4,8 @@
  *
  * Invariants:
  * - An append response is sent only after the entries that it acknowledges are on disk.
- * - Committed entries are never overwritten.
+ * - Committed entries are never overwritten. A leader that lacks them gets no acknowledgement and confirms no
+ *   read. Only a majority that has lost state can elect one, and the node's fork check then stops the node.
  * - Nothing is appended or committed during a snapshot install, so the install cannot discard newly
  *   acknowledged entries.
  */
@@ -94,6 +95,9 @@ function onAppend(state: RaftState, message: AppendRequest): void {
   const { view } = state;
   const { prevIndex, entries } = message;
   const lastNew = prevIndex + entries.length;
+  const overlap = Math.min(lastNew, view.commitIndex);
+  const overlapTerm = overlap === prevIndex ? message.prevTerm : entries[overlap - prevIndex - 1]?.term;
+  if (overlapTerm !== undefined && contradictsCommitted(state, overlap, overlapTerm)) return;
   // Committed entries match every later leader's log, so skip the comparison. They may already be compacted.
   if (lastNew <= view.commitIndex && prevIndex < view.commitIndex) {
     state.respondToAppend(message.from, false, view.commitIndex, 0, 0);
@@ -106,6 +110,11 @@ function onAppend(state: RaftState, message: AppendRequest): void {
   appendNew(state, message);
   state.commitTo(Math.min(message.commit, lastNew));
   state.respondToAppend(message.from, false, lastNew, 0, 0);
+}
+
+/** Whether an entry of the leader lies among the committed ones here, but has a later term than they have. */
+function contradictsCommitted({ view }: RaftState, index: number, term: number): boolean {
+  return index > 0 && index <= view.commitIndex && term > (view.term(view.commitIndex) ?? term);
 }
 
 /**
@@ -180,6 +189,8 @@ function onHeartbeat(state: RaftState, message: HeartbeatRequest): void {
 }
 
 function onReadIndexResponse(state: RaftState, message: ReadIndexResponse): void {
+  // A leader's read index lies in its own term.
+  if (contradictsCommitted(state, message.index, message.term)) return;
   const context = state.forwarded.take(message.context);
   if (context !== undefined) state.readStates.push({ context, index: message.index });
 }
