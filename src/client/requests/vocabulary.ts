@@ -78,7 +78,7 @@ const OTHER_WORDS = `
   ltEncoding lteEncoding
   filter filters where noPut noDelete ignoreDeletes progressNotify fragment watchId target result delimiter
   separator metadata flags acquire release append noDupData force dryRun cacheTtl fillCache createIfMissing
-  errorIfExists rejectUnauthorized`;
+  errorIfExists`;
 
 let byWord: Map<string, Synonyms> | undefined;
 
