@@ -62,7 +62,7 @@ export interface ServerOptions {
    * id.
    */
   readonly founders?: Founders | undefined;
-  /** Joins a running cluster through the client address (HOST:PORT) of any member. */
+  /** Joins a running cluster through the client address (HOST:PORT) of a member. Overrides `founders`. */
   readonly join?: string | undefined;
   /**
    * Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are
@@ -288,6 +288,11 @@ async function createIdentity(options: ServerOptions, base: NetworkOptions): Pro
       await Promise.all(ways.map((way) => way.close()));
     }
   }
+  if (founders === undefined && learner === true)
+    throw new KvError(
+      'CONFIG_INVALID',
+      'a learner needs a cluster to join (--join); alone it would be a new store',
+    );
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
   const id = requireOwnId(founders);
   checkFounders(founders.members);

@@ -126,6 +126,11 @@ test('keeps a recovered node running when a lost member of its parent dials it',
   assert.is(text(await (await connectTo([survivor])).get('owner')), 'cluster');
 });
 
+test('refuses to bootstrap a store when it is told to be a learner', async () => {
+  const [machine] = (await machines(1)) as [Machine];
+  assert.match((await rejects(machine.start({ learner: true }), 'CONFIG_INVALID')).message, '--join');
+});
+
 test('refuses to connect when two endpoints are two stores', async () => {
   const all = await machines(2);
   for (const machine of all) await machine.start();
