@@ -164,6 +164,7 @@ test('covers no time before a generation began, and the idle time until it ended
       "can't go back",
     );
   await isRefused();
+  assert.ok((await new ArchiveReader(target).coverage()).stretches[1]!.fromMs > timeMs, 'as status shows it');
   for (const name of [...target.objects.keys()]) if (name.includes('history')) target.objects.delete(name);
   await isRefused();
 });
