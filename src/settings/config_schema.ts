@@ -158,7 +158,9 @@ const storage = z.strictObject({
   compression: z
     .enum(['none', 'lz4'])
     .default('none')
-    .describe('Tables: whether blocks are compressed where that saves something.'),
+    .describe(
+      'Tables: whether blocks are compressed where that saves something. After a change, merges convert the old tables, and uncompress only while the disk has room.',
+    ),
   compactionRateBytes: integer(
     MIB,
     16 * GIB,

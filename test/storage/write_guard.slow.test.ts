@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { type EmbeddedStore, open } from '../../src/embedded.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf, failureOf, thrownBy } from '../outcomes.ts';
 import { unpackProgram } from '../releases/kept_program.ts';
 import { test } from '../suite.ts';
@@ -45,7 +45,8 @@ for (const [what, happen] of Object.entries(MISHAPS)) {
       happen(path);
       await until(() => performance.now() > atMs + 1, 'the last check to expire');
       assert.match((await failureOf(store.put('after', 'x'))).message, 'while it was in use');
-      await store.close();
+      // The close fails too if another file than the log has met the loss first.
+      assert.match(await codeOf(store.close()), /^(fine|STORAGE_FAILED)$/);
     }
   });
 }

@@ -47,7 +47,9 @@ export function drawSettings(random: Random): ConfigInput {
   return {
     // Favour limits, because they are the settings that could make replicas diverge.
     ...(roll < 0.7 ? { limits: draw(LIMITS, random) } : {}),
-    ...(roll > 0.5 ? { storage: draw(STORAGE, random) } : {}),
+    ...(roll > 0.5
+      ? { storage: { ...draw(STORAGE, random), compression: roll > 0.75 ? 'lz4' : 'none' } }
+      : {}),
     ...(roll > 0.7 ? { raft: draw(RAFT, random), node: draw(NODE, random) } : {}),
   };
 }

@@ -68,7 +68,8 @@ export class WriteGuard {
   #findProblem(fd: number | undefined): string | undefined {
     const state = this.#lockState();
     if (state === 'lost') return 'the directory or its LOCK was removed, moved or replaced';
-    if (fd !== undefined && this.files.has(fd) && fs.fstatSync(fd).nlink === 0) return 'a file of the directory was removed';
+    if (fd !== undefined && this.files.has(fd) && fs.fstatSync(fd).nlink === 0)
+      return 'a file of the directory was removed';
     if (state === 'removed' && !(this.#isUntouched() && this.#lock.renew()))
       return 'LOCK was removed, and the files were changed or could not be locked again';
     this.#heldAtMs = Date.now();

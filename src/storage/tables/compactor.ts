@@ -36,6 +36,8 @@ const RETRY_MS = 5_000;
 const HEADROOM_FLUSHES = 3;
 /** With less free space than this multiple of its inputs, writes may wait for a merge: it runs unthrottled. */
 const URGENT_SPACE_FACTOR = 4;
+/** Compressed inputs stay compressed unless the free space is this many times their plain size. */
+const GROWTH_HEADROOM = 4;
 /** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
 const L0_SLOWDOWN_FACTOR = 2;
 const L0_STALL_FACTOR = 5;
@@ -193,13 +195,19 @@ export class Compactor {
   }
 
   async #merge(merge: Merge, control: { cancelled: boolean }): Promise<void> {
-    const { store, runner, tables } = this.#options;
+    const { disk, store, runner, tables } = this.#options;
     const { compactRevision } = store;
     const inputs = merge.inputs.flat();
     const inputBytes = bytesOfTables(inputs);
     const { cutBefore, tableSizeBytes } = merge;
     const cuts = cutBefore?.length ?? 0;
-    const numbers = store.reserve(16 + 4 * Math.ceil(inputBytes / tableSizeBytes) + cuts);
+    // The inputs may be compressed and the output not.
+    const plainBytes = inputs.reduce((sum, { info }) => sum + Math.max(info.fileBytes, info.dataBytes), 0);
+    const records = inputs.reduce((sum, { info }) => sum + info.recordCount, 0);
+    const numbers = store.reserve(16 + 4 * Math.ceil((plainBytes + 64 * records) / tableSizeBytes) + cuts);
+    const mayGrow = tables.compression === 'none' && plainBytes > inputBytes;
+    const isTight = mayGrow && (await disk.spaceLeftBytes(store.directory)) < GROWTH_HEADROOM * plainBytes;
+    const compression = isTight ? 'lz4' : tables.compression;
     const temporarySpace = new TemporarySpace(inputBytes, this.#outputBytes(merge), (bytes) => {
       this.#temporaryBytes += bytes;
     });
@@ -210,7 +218,12 @@ export class Compactor {
           inputs: merge.inputs.map((run) => run.map((table) => table.info)),
           compactRevision,
           below: merge.below,
-          options: { ...tables, tableSizeBytes, ...(cutBefore === undefined ? {} : { cutBefore }) },
+          options: {
+            ...tables,
+            compression,
+            tableSizeBytes,
+            ...(cutBefore === undefined ? {} : { cutBefore }),
+          },
           numbers,
         },
         this.#createMergeControl(control, temporarySpace),

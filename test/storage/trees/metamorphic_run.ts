@@ -2,6 +2,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { copyRecord, type StoredRecord } from '../../../src/record.ts';
+import { crc32 } from '../../../src/storage/crc32.ts';
 import type { TreeSnapshot } from '../../../src/storage/tree.ts';
 import { seeded } from '../../seeded.ts';
 import { RecordModel } from '../record_model.ts';
@@ -30,7 +31,8 @@ interface HeldSnapshot {
 class ProgramRun {
   readonly #subject: TreeSubject;
   readonly #directory: TreeDirectory;
-  readonly #options: TreeOptions;
+  /** Every restart takes other options. The same program and first options give the same ones. */
+  readonly #random: () => number;
   #open: OpenTree;
   readonly #history = new History();
   #index = 0;
@@ -42,7 +44,7 @@ class ProgramRun {
   private constructor(subject: TreeSubject, place: TreeDirectory, options: TreeOptions, open: OpenTree) {
     this.#subject = subject;
     this.#directory = place;
-    this.#options = options;
+    this.#random = seeded(crc32(Buffer.from(JSON.stringify(options))));
     this.#open = open;
   }
 
@@ -126,7 +128,7 @@ class ProgramRun {
     for (const { snapshot } of this.#snapshots.splice(0)) snapshot.release();
     const { durable } = this.#open.tree;
     await this.#open.tree.close();
-    this.#open = await this.#directory.open(this.#options);
+    this.#open = await this.#directory.open(this.#subject.randomOptions(this.#random));
     assert.equal(this.#open.tree.durable, durable, 'durable before closing and after opening');
     this.#index = durable?.index ?? 0;
     this.#history.rollBack(this.#index);

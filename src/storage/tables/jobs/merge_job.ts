@@ -165,6 +165,9 @@ class MergeJob {
       }
       if (status === DONE) return this.#outputs;
       if (this.#mergedBytes >= STEP_BYTES) await this.#step();
+      // A cut by the size before compression would leave tables so small that they are merged again forever.
+      if (options.compression === 'lz4' && this.#builder.pendingBytes > options.tableSizeBytes / 2)
+        await this.#write();
       if (!this.#cutRequested && this.#tableBytes() >= options.tableSizeBytes) {
         this.#builder.requestCut();
         this.#cutRequested = true;
