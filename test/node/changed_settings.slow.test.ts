@@ -44,7 +44,7 @@ writeFileSync(
   { mode: 0o600 },
 );
 
-type Value = string | number | undefined;
+type Value = string | number | boolean | undefined;
 
 /** Values of text settings, and of numbers whose extremes would make the test slow or the server useless. */
 const VALUES: Readonly<Record<string, readonly Value[]>> = {
@@ -56,6 +56,7 @@ const VALUES: Readonly<Record<string, readonly Value[]>> = {
   'storage.compression': ['lz4', 'none'],
   'raft.tickMs': [5, 200],
   'raft.heartbeatTicks': [1, 5],
+  'membership.bootstrapWithMajority': [false, true],
   'probes.drainMs': [0, 20],
   'server.maxFrameBytes': [256 * KIB, 128 * MIB],
   'server.clientListen': ['127.0.0.1:0', 'localhost:0'],

@@ -26,7 +26,7 @@ import {
 import { RecordReader } from './segments/record_reader.ts';
 
 const PAGE_BYTES = 1024 * 1024;
-/** The size of a hard state record. Every command takes more. */
+/** The size of a hard state record, and of a no-op with its term's mark. Every command takes more. */
 const HARD_STATE_BYTES = recordBytes(8);
 
 export interface SalvagedEntries {
@@ -82,7 +82,7 @@ export async function salvageEntries(
   }
 }
 
-/** The location of an entry. Without `segment`, a damaged no-op, which has no data to lose. */
+/** The location of an entry. Without `segment`, a damaged no-op, which holds no write. */
 interface Place {
   readonly index: number;
   readonly term: number;
@@ -190,7 +190,7 @@ class Scan {
 
   /** Adds the entry at `index` if it is the next one, and only a no-op fits into the gap. */
   #addDamagedNoop(index: number, term: number): void {
-    if (index === this.#lastIndex + 1 && this.#gapBytes === RECORD_HEADER_BYTES)
+    if (index === this.#lastIndex + 1 && [RECORD_HEADER_BYTES, HARD_STATE_BYTES].includes(this.#gapBytes))
       this.#addEntry({
         index,
         term: index > this.#base.index ? term : (this.#base.term ?? term),
@@ -204,6 +204,8 @@ class Scan {
     this.#term = Math.max(this.#term, term);
     if (kind <= KIND_LAST_ENTRY) {
       this.#addDamagedNoop(index - 1, term);
+      // A term begins with a no-op. If the gap hides that, it has replaced the last entry kept.
+      if (this.#gapBytes > 0 && kind !== KIND_FIRST_ENTRY + ENTRY_NOOP) this.#isInDoubt = true;
       this.#addEntry({ index, term, segment, offset });
     } else if (kind === KIND_HARD_STATE) this.#commit = Math.max(this.#commit, index);
     else if (kind === KIND_CUT) this.#startIndex = Math.max(this.#startIndex, index);

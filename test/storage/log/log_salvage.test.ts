@@ -72,6 +72,18 @@ test('does not join a replaced entry to the entries of a later leader', async ()
   assert.is(lostEntries, 2);
 });
 
+test('keeps the entries after a damaged no-op with a mark, unless it has replaced an entry', async () => {
+  const marked = { ...noop(5, 2), data: new TextEncoder().encode('the mark') };
+  for (const [last, keptCount] of [
+    [4, 5],
+    [5, 3],
+  ] as const) {
+    const disk = await logOf([entries(1, last, 1), [marked], entries(6, 7, 2)]);
+    await damageEntry(disk, marked);
+    assert.is((await salvaged(disk, 2)).kept.length, keptCount);
+  }
+});
+
 test('keeps the entries that replace a damaged one', async () => {
   const disk = await logOf([entries(1, 6, 1), entries(5, 7, 2)]);
   await damageEntry(disk, entry(5, 1));
