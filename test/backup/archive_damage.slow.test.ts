@@ -2,7 +2,12 @@
 import * as assert from 'uvu/assert';
 import { readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
-import { ArchiveAudit, ROUND_BYTES, ROUND_OBJECTS } from '../../src/backup/archiver/archive_audit.ts';
+import {
+  ArchiveAudit,
+  AUDIT_INTERVAL_MS,
+  ROUND_BYTES,
+  ROUND_OBJECTS,
+} from '../../src/backup/archiver/archive_audit.ts';
 import { pruneArchive } from '../../src/backup/archiver/prune_archive.ts';
 import { KvError } from '../../src/errors.ts';
 import { type ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
@@ -203,8 +208,9 @@ test('keeps a sound snapshot when retention runs and the newer ones are damaged'
     assert.equal(await restoreKeys(target), { keys: KEYS, notes: [] });
   }));
 
-const auditOf = (target: MemoryTarget): ArchiveAudit =>
+const auditOf = (target: MemoryTarget, rereadBytesPerDay?: number): ArchiveAudit =>
   new ArchiveAudit({
+    rereadBytesPerDay,
     ...{ target, ports: testPorts, seal: { compress: false, random: testPorts.random } },
     ...{ snapshotEveryMs: DAY_MS, keepMs: undefined, onDamage: () => undefined },
   });
@@ -232,6 +238,15 @@ test('reads a bounded amount in each round, and every object in time', () =>
       for (const name of reads) seen.add(name);
     }
     assert.is(seen.size, 12);
+    for (const [bytesPerDay, expected] of [
+      [0, 0],
+      [(ROUND_BYTES / 8) * (DAY_MS / AUDIT_INTERVAL_MS), 2],
+    ]) {
+      reads = [];
+      const frugal = auditOf(target, bytesPerDay);
+      for (let round = 0; round < 8; round++) await frugal.run(new AbortController().signal);
+      assert.is(reads.length, expected);
+    }
   }));
 
 test.run();

@@ -5,7 +5,7 @@
  * Half of the reads go to the live objects: the newest snapshot and the log after it.
  *
  * Invariants:
- * - On average a round reads at most `ROUND_BYTES` again, in at most `ROUND_OBJECTS` objects.
+ * - On average a round reads at most its share of `rereadBytesPerDay`, in at most `ROUND_OBJECTS` objects.
  * - A damaged object gets a marker and is never deleted before its time.
  */
 import type { Clock } from '../../ports.ts';
@@ -40,6 +40,8 @@ export interface AuditOptions {
   readonly snapshotEveryMs: number;
   /** The retention period. If undefined, nothing is deleted. */
   readonly keepMs: number | undefined;
+  /** Defaults to `ROUND_BYTES` a round. With 0, only objects that are gone are found. */
+  readonly rereadBytesPerDay?: number | undefined;
   readonly onDamage: (problem: string) => void;
 }
 
@@ -187,7 +189,9 @@ export class ArchiveAudit {
       Math.min(clock.wallMs() - modifiedMs, clock.monotonicMs() - refreshedMs) > this.refreshAfterMs;
     for (const object of live.filter(isExpiring))
       if (!signal.aborted) await this.#read(archive, object, true);
-    this.#budgetBytes = Math.min(0, this.#budgetBytes) + ROUND_BYTES;
+    const { rereadBytesPerDay: perDay } = this.#options;
+    const roundBytes = perDay === undefined ? ROUND_BYTES : (perDay * AUDIT_INTERVAL_MS) / DAY_MS;
+    this.#budgetBytes = Math.min(0, this.#budgetBytes) + roundBytes;
     for (let count = 0; count < ROUND_OBJECTS && this.#budgetBytes > 0 && !signal.aborted; count++) {
       this.#isLiveTurn = !this.#isLiveTurn;
       const object = this.#isLiveTurn ? (live.shift() ?? others.shift()) : (others.shift() ?? live.shift());

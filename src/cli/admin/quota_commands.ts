@@ -1,7 +1,6 @@
 /** `kvorum quota`: manages the storage and request rate limits of key prefixes. */
 import type { Command } from 'commander';
-import { KvError } from '../../errors.ts';
-import { parseAmount } from '../config/amounts.ts';
+import { parseSizeBytes } from '../config/amounts.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import {
   deleteAliases,
@@ -56,7 +55,7 @@ export function addQuotaCommands(program: Command): void {
     .action((prefix: string, { bytes, keys, rate }: SetOptions) =>
       withAdmin(globals(), async (admin) => {
         const revision = await admin.maintenance.setQuota(parseKeyArgument(prefix), {
-          maxBytes: bytes === undefined ? 0 : byteCount(bytes),
+          maxBytes: bytes === undefined ? 0 : parseSizeBytes('--bytes', bytes),
           maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
           maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
         });
@@ -81,12 +80,4 @@ export function addQuotaCommands(program: Command): void {
 
 function formatLimit(limit: number): string {
   return limit === 0 ? '-' : String(limit);
-}
-
-/** @throws KvError INVALID_ARGUMENT */
-function byteCount(text: string): number {
-  const bytes = parseAmount('maxBytes', text);
-  if (typeof bytes === 'number' && bytes > 0 && Number.isSafeInteger(bytes)) return bytes;
-  const message = `--bytes is ${JSON.stringify(text)}, allowed: a size such as 1000, 64K, 64MB or 2G`;
-  throw new KvError('INVALID_ARGUMENT', message);
 }

@@ -26,6 +26,7 @@ export function addBackupCommands(program: Command): void {
     .option('--keep <time>', 'how far back one can go; forever: nothing is deleted', '7d')
     .option('--log-every <time>', 'the log is archived at the latest after so long', '5s')
     .option('--takeover-after <time>', 'another archiver takes over when one was silent for so long', '60s')
+    .option('--reread <size>', 'how much of the archive is read again each day to find damage', '45GiB')
     .option('--compress', 'compress with gzip')
     .option('--metrics-listen <host:port>', 'serve /metrics for Prometheus there')
     .addHelpText(

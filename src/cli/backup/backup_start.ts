@@ -5,6 +5,7 @@ import type { Archiver, HeldLock } from '../../backup/archiver/archiver.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { connect, resolveTransport } from '../../connect.ts';
 import { parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
+import { parseSizeBytes } from '../config/amounts.ts';
 import { endpointsOf, type GlobalOptions, resolveCredentials, tlsOf } from '../endpoints.ts';
 import { EXIT_FAILED, note } from '../terminal/output.ts';
 import { onSignals } from '../terminal/signals.ts';
@@ -15,6 +16,7 @@ export interface StartFlags extends TargetFlags {
   readonly keep: string;
   readonly logEvery: string;
   readonly takeoverAfter: string;
+  readonly reread: string;
   readonly compress?: boolean;
   readonly metricsListen?: string;
 }
@@ -29,6 +31,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
   const keepMs = flags.keep.trim() === 'forever' ? undefined : parseRetentionMs('--keep', flags.keep);
   const logEveryMs = parseDurationMs('--log-every', flags.logEvery);
   const leaseTtlMs = parseDurationMs('--takeover-after', flags.takeoverAfter, MIN_LEASE_TTL_MS);
+  const rereadBytesPerDay = parseSizeBytes('--reread', flags.reread, 0);
   const credentials = await resolveCredentials(globals);
   const tls = tlsOf(globals);
   const transport = await resolveTransport({ endpoints: endpointsOf(globals), tls });
@@ -45,7 +48,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
     new Client({ ...transport, ...credentials, ports, name: 'kvorum-backup' });
   const source = new ClusterLogSource(client, targetId);
   const archiver: Archiver = new Made({
-    ...{ target, source, ports, snapshotEveryMs, keepMs, logEveryMs, leaseTtlMs },
+    ...{ target, source, ports, snapshotEveryMs, keepMs, logEveryMs, leaseTtlMs, rereadBytesPerDay },
     logger: pinoLogger('info', { pid: process.pid }),
     seal: { compress: flags.compress === true, key, random: ports.random },
     id: Buffer.from(ports.random.bytes(8)).toString('hex'),

@@ -1,4 +1,5 @@
 /** Parses and formats numeric settings with units, such as `64MB`, `5s` or `10000`. */
+import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
@@ -27,6 +28,14 @@ export function parseAmount(name: string, text: string): number | string {
     return Math.round(Number(digits) * 1_024 ** SIZE_POWERS[unit!.toLowerCase() as keyof typeof SIZE_POWERS]);
   if (name.endsWith('Ms')) return parseDurationMs(name, text, 0);
   return /^\d+$/.test(text.trim()) ? Number(text) : text;
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+export function parseSizeBytes(flag: string, text: string, minBytes = 1): number {
+  const bytes = parseAmount('sizeBytes', text);
+  if (typeof bytes === 'number' && bytes >= minBytes && Number.isSafeInteger(bytes)) return bytes;
+  const message = `${flag} is ${JSON.stringify(text)}, allowed: a size such as 1000, 64K, 64MB or 2G`;
+  throw new KvError('INVALID_ARGUMENT', message);
 }
 
 /** Uses the largest unit that represents the value exactly, so the text parses back to the same number. */
