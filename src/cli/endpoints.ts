@@ -63,6 +63,9 @@ export function timeoutOf(options: GlobalOptions): number | undefined {
   return parseDurationMs('--timeout', options.timeout);
 }
 
+/** A command that connects more than once asks for the password once. */
+const typedPasswords = new WeakMap<GlobalOptions, string>();
+
 /**
  * Resolves the user name and password. `--user name:password` works, but is briefly visible to other users of
  * the machine (hidden_arguments.ts).
@@ -86,7 +89,11 @@ export async function resolveCredentials(
   if (password !== undefined) return { user: given, password };
   const file = process.env[CLIENT_VARIABLES.passwordFile];
   if (file !== undefined && file !== '') return { user: given, password: readSecretFile(file) };
-  if (canPrompt()) return { user: given, password: await askPassword(`password of ${given}`) };
+  if (canPrompt()) {
+    const typed = typedPasswords.get(options) ?? (await askPassword(`password of ${given}`));
+    typedPasswords.set(options, typed);
+    return { user: given, password: typed };
+  }
   throw new KvError(
     'INVALID_ARGUMENT',
     'a user needs a password: --password-file, KVORUM_PASSWORD or KVORUM_PASSWORD_FILE',

@@ -130,6 +130,29 @@ test('keys come back into the running cluster from its history and from an archi
   assert.is(late.code, 'NOT_FOUND');
 });
 
+test('warns when keys come from the archive of another cluster, but not from that of its parent', async () => {
+  const { write } = process.stderr;
+  for (const [name, isForeign] of [
+    ['new', false],
+    ['stranger', true],
+  ] as const) {
+    const server = await startOn(`${data}/${name}`);
+    let warnings = '';
+    process.stderr.write = (chunk: string | Uint8Array): boolean => {
+      warnings += text(Buffer.from(chunk));
+      return true;
+    };
+    try {
+      const source = ['--from', `${data}/archive`, '--revision', '3', '--prefix', 'app/', '--dry-run'];
+      await run('--endpoints', server.clientAddress, 'restore', '--into-cluster', ...source);
+    } finally {
+      process.stderr.write = write;
+      await server.stop();
+    }
+    assert.is(warnings.includes(`neither that of this cluster (${server.clusterId})`), isForeign, warnings);
+  }
+});
+
 test('options that do not go together are refused with what is missing', async () => {
   const refused: readonly (readonly [string, string])[] = [
     ['restore', 'restore what?'],

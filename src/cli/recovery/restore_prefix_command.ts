@@ -8,8 +8,10 @@ import { join } from 'node:path';
 import type { ChangeKind, PastEntry, RestoreMode } from '../../backup/prefix_changes.ts';
 import type { PrefixDifference } from '../../backup/restore_prefix.ts';
 import type { Store } from '../../client/types/store_types.ts';
+import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { ReplayTarget } from '../../node/offline/replay.ts';
-import { type GlobalOptions, withStore } from '../endpoints.ts';
+import { sharesPast } from '../../wire/messages/lineage.ts';
+import { type GlobalOptions, withAdmin, withStore } from '../endpoints.ts';
 import { storeClockOffsetMs } from '../store_time.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
 import { displayKey, note, parseKeyArgument, print, printJson, table } from '../terminal/output.ts';
@@ -41,7 +43,7 @@ export async function restorePrefixCommand(
   const offsetMs = await storeClockOffsetMs(globals, moment.timeMs === undefined ? undefined : '--at');
   const clock = { wallMs: (): number => Date.now() + offsetMs };
   await withStore(globals, async (store) => {
-    const past = await openPastKeys(store, prefix, flags, moment, isJson);
+    const past = await openPastKeys(store, prefix, flags, moment, globals);
     try {
       const options = { store, prefix, mode, clock, past: () => past.read() };
       const difference = await prefixDifference(options);
@@ -76,7 +78,7 @@ async function openPastKeys(
   prefix: string | Uint8Array,
   flags: PrefixFlags,
   moment: ReplayTarget,
-  isQuiet: boolean,
+  globals: GlobalOptions,
 ): Promise<PastKeys> {
   if (flags.from === undefined) {
     const { revision, timeMs: atTimeMs } = moment;
@@ -93,10 +95,17 @@ async function openPastKeys(
   try {
     const config = await offlineConfig(flags);
     const treeOptions = { disk: new NodeDisk(), path: join(directory, 'tree'), ports: realPorts() };
-    const { result: past } = await withRestoreSource(flags, moment, isQuiet, async (source) => {
+    const running = await withAdmin(globals, (admin) => admin.history());
+    const { result } = await withRestoreSource(flags, moment, globals.json === true, async (source) => {
       await rm(treeOptions.path, { recursive: true, force: true });
-      return openAtPointInTime({ ...treeOptions, config }, source);
+      return { archived: source.parent, past: await openAtPointInTime({ ...treeOptions, config }, source) };
     });
+    const { archived, past } = result;
+    // Copying keys between clusters is a valid use, so this is no error.
+    if (archived !== undefined && !isOwnPast(running, archived))
+      note(
+        `warning: the archive holds a history of cluster ${archived.clusterId} that is neither that of this cluster (${running.clusterId}) nor its parent`,
+      );
     const bytes = typeof prefix === 'string' ? new TextEncoder().encode(prefix) : prefix;
     return {
       read: () => scanPrefix(past, bytes),
@@ -109,6 +118,14 @@ async function openPastKeys(
     await removeDirectory();
     throw error;
   }
+}
+
+function isOwnPast(running: ParentHistory, archived: ParentHistory): boolean {
+  const marks = archived.lineage.terms.flatMap(({ mark }) => mark || []);
+  const { parent } = running.lineage;
+  // An archive of release 0.2.0 has no marks, so its cluster id is the only evidence.
+  if (marks.length === 0) return [running.clusterId, parent?.clusterId].includes(archived.clusterId);
+  return sharesPast(running.lineage, archived.lineage) || marks.includes(parent?.mark ?? '');
 }
 
 function countWrites({ counts }: PrefixDifference, mode: RestoreMode): number {

@@ -11,6 +11,8 @@ import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readMembers, readStatus, readStatuses } from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
+import { readLineage } from '../../wire/client/lineage_codec.ts';
+import { EMPTY_LINEAGE, type Lineage } from '../../wire/messages/lineage.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import type {
   MemberAddRequest,
@@ -69,6 +71,15 @@ export class AdminClient implements AsyncDisposable {
 
   members(options: ChannelOptions = {}): Promise<MembersResponse> {
     return this.cluster.members(options);
+  }
+
+  /** Returns the identity of the cluster's history. Nodes before release 0.3.0 report no terms. */
+  history(options: ChannelOptions = {}): Promise<{ clusterId: string; lineage: Lineage }> {
+    const read = (reader: ByteReader): { clusterId: string; lineage: Lineage } => ({
+      clusterId: readMembers(reader).clusterId,
+      lineage: reader.remaining > 0 ? readLineage(reader) : EMPTY_LINEAGE,
+    });
+    return this.cluster.call(plainCall({ opcode: OPCODE.MEMBERS, read }), options);
   }
 
   /** Adds a node as a learner and returns its assigned id. */

@@ -23,7 +23,7 @@ import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
 import { openPortable } from '../../storage/snapshot/trailer.ts';
 import type { LineageParent } from '../../wire/messages/lineage.ts';
 import { restoredIdentity } from '../directory/founding.ts';
-import { beginLineage, type ParentHistory, parentAt } from '../directory/lineage_record.ts';
+import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { buildDirectoryAtomically } from './new_directory.ts';
@@ -39,8 +39,6 @@ export interface NewDirectoryOptions {
   readonly nodeId: number;
   readonly members: readonly Member[];
   readonly bumpRevision: number;
-  /** The history that is restored, if the source names it. */
-  readonly parent?: ParentHistory | undefined;
 }
 
 export interface RestoreOptions extends NewDirectoryOptions {
@@ -81,7 +79,7 @@ async function buildDataDirectory(
   const { index, term, state } = reader.applied;
   const saved = decodeNodeState(state).kv;
   const kv = withRaisedRevision(saved, bumpRevision);
-  const parent = parentAt(options.parent, { index, term, revision: saved.revision });
+  const parent = parentAt(undefined, { index, term, revision: saved.revision });
   const seed = clusterIdSeed(options, parent);
   const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
   const { configuration, clusterId } = identity;

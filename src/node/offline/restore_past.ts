@@ -34,7 +34,7 @@ export function restoreToPointInTime(
     const store = await openAtPointInTime({ disk, path: `${tempPath}/tree`, ports, config }, past);
     try {
       const { index, term, revision: pastRevision, timeMs: pastTimeMs } = store;
-      const parent = parentAt(past.parent ?? options.parent, { index, term, revision: pastRevision });
+      const parent = parentAt(past.parent, { index, term, revision: pastRevision });
       const bumpRevision = bumpBeyond(past.knownRevision ?? 0, pastRevision, options.bumpRevision);
       const seed = clusterIdSeed({ ...options, bumpRevision }, parent);
       const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
