@@ -1,6 +1,6 @@
 /**
- * Tests that the history before a large delete survives restarts and leader changes for an hour. On these small
- * disks, the deleted data is more than history may otherwise take.
+ * Tests that the history before a large delete survives restarts and leader changes for an hour. On these
+ * small disks, the deleted data is more than history may otherwise take.
  */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';

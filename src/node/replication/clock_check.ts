@@ -1,6 +1,6 @@
 /**
- * Compares the store clock (store_clock.ts) with this node's wall clock, and rejects reads at wall-clock times
- * that the store clock may have misdated.
+ * Compares the store clock (store_clock.ts) with this node's wall clock, and rejects reads at wall-clock
+ * times that the store clock may have misdated.
  *
  * A node cannot know which of two clocks is wrong, or since when. So it translates no time. It rejects all of
  * them while the clocks disagree, and afterwards those from before they agreed again.

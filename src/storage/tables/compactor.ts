@@ -34,7 +34,7 @@ import type { TableStore } from './table_store.ts';
 const RETRY_MS = 5_000;
 /** A compaction leaves free space for this many flushes, if possible. */
 const HEADROOM_FLUSHES = 3;
-/** With less free space than this multiple of its inputs, writes may wait for a merge: it runs unthrottled. */
+/** With less free space than this multiple of its inputs, a merge is not throttled: writes may await it. */
 const URGENT_SPACE_FACTOR = 4;
 /** Compressed inputs stay compressed unless the free space is this many times their plain size. */
 const GROWTH_HEADROOM = 4;
