@@ -93,6 +93,32 @@ test('stops a learner whose sole voter was rolled back, and does not mix their l
   assert.not(lab.node(1).ended.is);
 });
 
+test('keeps a member when a node of another history has used its id', async () => {
+  const lab = await startLab(1);
+  await putWithRetry(lab, 'early', '1');
+  const copy = lab.disks.get(1)!.fork();
+  await addVoter(lab);
+  await putWithRetry(lab, 'owner', 'original');
+  await untilApplied(lab);
+  for (const id of [1, 2]) await lab.stopNode(id);
+  const original = lab.disks.get(2)!;
+  lab.disks.set(1, copy);
+  lab.disks.delete(2);
+  await lab.startNode(1);
+  await addVoter(lab);
+  await putWithRetry(lab, 'owner', 'rolled back');
+  await untilApplied(lab);
+  await lab.stopNode(2);
+  const member = lab.disks.get(2)!;
+  lab.disks.set(2, original);
+  await rejects((await lab.startNode(2)).node.whenLed(1_500), 'NO_LEADER');
+  await lab.stopNode(2);
+  lab.disks.set(2, member);
+  const { store, ended } = await lab.startNode(2);
+  assert.is(text(await eventually('a read', () => store.get('owner'))), 'rolled back');
+  assert.not(ended.is);
+});
+
 test('names the setting while founders wait, and bootstraps with two of three when it is set', async () => {
   const waiting = ClusterLab.create(3, {}, 1);
   const eager = ClusterLab.create(3, { membership: { bootstrapWithMajority: true } }, 1);

@@ -35,6 +35,7 @@ export class MemberChecks {
       path,
       keepsAcknowledged: config.storage.durability === 'fsync',
       bootstrapsWithMajority: config.membership.bootstrapWithMajority,
+      isForked: (peer) => this.forks.isForked(peer),
       onLogEnd: (id, lastIndex) => {
         raft.followerLostEntries(id, lastIndex);
         readyLoop.scheduleIfNeeded();

@@ -84,6 +84,8 @@ export interface StartCheckOptions {
   readonly keepsAcknowledged: boolean;
   /** Whether a majority of the founders is enough to bootstrap (`membership.bootstrapWithMajority`). */
   readonly bootstrapsWithMajority: boolean;
+  /** Whether the peer has shown another history (fork_check.ts). */
+  readonly isForked: (peer: NodeId) => boolean;
   /** Reports that a follower's log ends at `lastIndex`, even if it acknowledged more. */
   readonly onLogEnd: (follower: NodeId, lastIndex: number) => void;
   /** Stops the node with a fatal error. */
@@ -164,13 +166,15 @@ export class StartCheck {
 
   /**
    * Handles a peer's request to accept its epoch.
-   * @throws KvError PROTOCOL, STORAGE_FAILED
+   * @throws KvError PROTOCOL, CLUSTER_MISMATCH, STORAGE_FAILED
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     const { success, data } = epochRequestSchema.safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'a node wants its epoch accepted and does not name it');
-    const { raft, record, onLogEnd } = this.#options;
+    const { raft, record, isForked, onLogEnd } = this.#options;
     const { id, lastIndex, ...epoch } = data.epoch;
+    // Another history can give the id of a member to another node, whose epochs say nothing about the member.
+    if (isForked(id)) throw new KvError('CLUSTER_MISMATCH', `node ${id} has another history`);
     if (lastIndex !== undefined) onLogEnd(id, lastIndex);
     const { configuration } = raft.status();
     this.observe();
