@@ -44,7 +44,7 @@ for (const [what, happen] of Object.entries(MISHAPS)) {
       const atMs = performance.now();
       happen(path);
       await until(() => performance.now() > atMs + 1, 'the last check to expire');
-      assert.match((await failureOf(store.put('after', 'x'))).message, 'while it was in use');
+      assert.match((await failureOf(store.put('after', 'x'))).message, 'moved or removed while it was open');
       // The close fails too if another file than the log has met the loss first.
       assert.match(await codeOf(store.close()), /^(fine|STORAGE_FAILED)$/);
     }

@@ -59,7 +59,7 @@ export class WriteGuard {
       this.#failure = new DirectoryLostError(
         'IO',
         this.path,
-        `${this.path}: ${problem} while it was in use. ${remedy}`,
+        `${this.path}: ${problem} while it was open. ${remedy}`,
       );
     }
     if (this.#failure !== undefined) throw this.#failure;
@@ -67,9 +67,9 @@ export class WriteGuard {
 
   #findProblem(fd: number | undefined): string | undefined {
     const state = this.#lockState();
-    if (state === 'lost') return 'the directory or its LOCK was removed, moved or replaced';
+    if (state === 'lost') return 'the directory or its LOCK was replaced, moved or removed';
     if (fd !== undefined && this.files.has(fd) && fs.fstatSync(fd).nlink === 0)
-      return 'a file of the directory was removed';
+      return 'a file of the directory was moved or removed';
     if (state === 'removed' && !(this.#isUntouched() && this.#lock.renew()))
       return 'LOCK was removed, and the files were changed or could not be locked again';
     this.#heldAtMs = Date.now();
