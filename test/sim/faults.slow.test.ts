@@ -151,11 +151,15 @@ test('a pause, and clocks that jump and drift', () =>
     assert.is(world.node(2).clock.rate, 1);
   }));
 
-for (const kind of ['writeError', 'syncError'] as const) {
-  test(`a disk that fails a ${kind === 'writeError' ? 'write' : 'sync'} ends its node, which comes back`, () =>
+for (const [kind, file] of [
+  ['writeError', 'the log'],
+  ['syncError', 'the log'],
+  ['syncError', 'lineage.json'],
+] as const) {
+  test(`a disk that fails a ${kind === 'writeError' ? 'write' : 'sync'} of ${file} ends its node, which comes back`, () =>
     scene(3, async ({ world, begin, told }) => {
       // Let the writes of the first term finish, so that the fault hits the log.
-      await world.sleep(100);
+      if (file === 'the log') await world.sleep(100);
       await begin({ kind, durationMs: 1_000, node: 2, nth: 1, loss: 'all' });
       await world.client('client').store.put('a', '1');
       await world.until(() => world.node(2).lives === 2 && world.node(2).isUp, 'node 2 is back');

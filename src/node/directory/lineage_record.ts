@@ -12,7 +12,7 @@ import { messageOf } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Clock } from '../../ports.ts';
 import type { Entry, RaftLog } from '../../raft/types.ts';
-import type { Disk } from '../../storage/disk/disk.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { lineageSchema } from '../../wire/lineage_schema.ts';
 import {
   EMPTY_LINEAGE,
@@ -123,6 +123,8 @@ export class LineageRecord {
   #saving: Promise<void> = Promise.resolve();
   #isSaveQueued = false;
   #closed = false;
+  /** Called when a write fails for another reason than a full disk. The node must then stop. */
+  onFailure: (error: unknown) => void = () => undefined;
 
   private constructor(options: LineageRecordOptions, { lineage, bootstrappedMs }: StoredLineage) {
     const { log } = options;
@@ -202,6 +204,9 @@ export class LineageRecord {
         const stored = { lineage: this.#lineage, bootstrappedMs: this.#bootstrappedMs };
         return writeLineageFile(disk, path, clusterId, stored);
       })
-      .catch((error) => logger?.warn(`could not write ${LINEAGE_FILE}; the next term retries`, { error }));
+      .catch((error) => {
+        if (!(error instanceof DiskError && error.code === 'NO_SPACE')) return this.onFailure(error);
+        logger?.warn(`no space to write ${LINEAGE_FILE}; the next term retries`);
+      });
   }
 }

@@ -73,6 +73,7 @@ export class ReplicationParts {
       hooks.onDamage(error, false);
     };
     log.onFailure = fail;
+    storage.lineage.onFailure = fail;
 
     this.transport = new GuardedTransport(options.transport(identity), ports.timers);
     this.tracer = options.tracer;
