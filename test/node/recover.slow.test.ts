@@ -15,8 +15,8 @@ import { failureOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
-import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
+import { eventually, until } from '../waiting.ts';
+import { ClusterLab, LAB_CONFIG, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -184,6 +184,27 @@ test('keeps the whole log when the tables hold the damaged entry', async () => {
   assert.equal([damages.length, loss], [1, undefined]);
   await recover(disk);
   await assertRecovered(disk, whole);
+});
+
+test('recovers the last member of a shrunken cluster only when it is damaged', async () => {
+  const lab = await ClusterLab.start(2);
+  await putWithRetry(lab, 'kept', 'v');
+  await eventually('the removal', async () => {
+    const { service } = lab.node(2).node;
+    if (service.knownMembers().length > 1) await service.memberRemove(1);
+    return true;
+  });
+  lab.crash(1);
+  await putWithRetry(lab, 'damaged', 'v');
+  await putWithRetry(lab, 'last', 'v');
+  await lab.stopNode(2);
+  const disk = lab.disks.get(2)!.fork();
+  await lab.stop();
+  assert.match((await failureOf(recover(disk))).message, 'needs no other');
+  const segment = `${PATH}/log/${(await disk.list(`${PATH}/log`)).at(-1)}`;
+  disk.damage(segment, Buffer.from(await disk.readFile(segment)).indexOf('damaged'), 1);
+  await recover(disk);
+  await withNodeOn(disk, async (after) => assert.is(text(await after.node(2).store.get('kept')), 'v'));
 });
 
 test('names a damaged table before the recovery is confirmed', async () => {

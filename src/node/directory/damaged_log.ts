@@ -41,7 +41,7 @@ export async function hasPeers(
 export function memberAdvice({ nodeId }: Identity): string {
   return (
     'the node no longer has all that it promised to its cluster, so it does not start. Put the file back as it was, or remove the node ' +
-    `(kvorum member remove ${nodeId}) and let it join again with an empty directory`
+    `(kvorum member remove ${nodeId}) and let it join again with an empty directory. If no other member is left, use kvorum recover`
   );
 }
 

@@ -25,6 +25,7 @@ import { salvageEntries } from '../../storage/log/salvage.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { linkTree } from '../../storage/tables/linked_tree.ts';
 import { writeChecksummedJson } from '../directory/checksummed_json.ts';
+import { hasPeers } from '../directory/damaged_log.ts';
 import { recoveredIdentity } from '../directory/founding.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
 import { beginLineage, LINEAGE_FILE, parentAt, readLineageFile } from '../directory/lineage_record.ts';
@@ -73,7 +74,7 @@ export async function recoverDirectory(options: RecoverOptions): Promise<Recover
   return withLockedDirectory(disk, path, async () => {
     if (!(await isRecoveryBuilt(disk, path))) {
       const survivor = await inspectSurvivor(disk, path);
-      refuseSingleNode(survivor);
+      await refuseSingleNode(disk, survivor);
       if (!(await confirm(survivor))) return undefined;
       await buildRecoveredFiles(options, survivor);
     }
@@ -85,8 +86,11 @@ export async function recoverDirectory(options: RecoverOptions): Promise<Recover
 export const isRecoveryBuilt = (disk: Disk, path: string): Promise<boolean> =>
   disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
 
-function refuseSingleNode({ path, identity, configuration }: Survivor): void {
+async function refuseSingleNode(disk: Disk, survivor: Survivor): Promise<void> {
+  const { path, identity, configuration, damages } = survivor;
   if (configuration.members.some(({ id }) => id !== identity.nodeId)) return;
+  // Salvage refuses a node that has had peers, so this is the only repair for a cluster's last member.
+  if (damages.length > 0 && (await hasPeers(disk, path, identity))) return;
   throw new KvError(
     'INVALID_ARGUMENT',
     `${path} belongs to a cluster of one node, which needs no other: start it (kvorum serve --data ${path}), or see what is damaged (kvorum check ${path})`,
