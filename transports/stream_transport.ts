@@ -269,8 +269,10 @@ export class StreamTransport implements Transport {
     const places = this.#outgoing.get(hello.from)?.knownEndpoints ?? [];
     // Check the certificate first, so that an unauthenticated peer learns nothing about this node.
     let rejection = identity?.verifyClaim?.({ id: hello.from, places });
-    if (rejection === undefined && hello.clusterId !== clusterId && hello.from < FIRST_PROBE_ID)
+    const isOwnCluster = hello.clusterId === clusterId;
+    if (rejection === undefined && (!isOwnCluster || hello.to !== id) && hello.from < FIRST_PROBE_ID)
       this.#events?.foreignDial?.({
+        isOwnCluster,
         clusterId: String(hello.clusterId),
         from: hello.from,
         to: hello.to,

@@ -25,8 +25,10 @@ export interface PeerRejection {
   readonly message: string;
 }
 
-/** A member of another cluster has dialed this node's address, expecting a member of its own. */
+/** A peer has dialed this node's address, expecting a member of another cluster or with another id. */
 export interface ForeignDial {
+  /** True if the peer has this node's cluster id, and expects another member here. */
+  readonly isOwnCluster: boolean;
   readonly clusterId: string;
   readonly from: NodeId;
   readonly to: NodeId;
@@ -59,7 +61,7 @@ export interface TransportEvents {
   verifyClaim?(peer: NodeId): PeerRejection | undefined;
   /** Called when a peer rejects this node as a removed member. */
   removed?(by: NodeId): void;
-  /** Called when a transport with a handshake rejects a member of another cluster. */
+  /** Called when a transport with a handshake rejects a peer that expects another node here. */
   foreignDial?(dial: ForeignDial): void;
 }
 

@@ -106,6 +106,27 @@ for (const how of ['without flags', 'with a list of one']) {
   });
 }
 
+test('stops a first node that was rolled back to its sole-voter copy after it had been replaced', async () => {
+  const all = await machines(3);
+  const [first, second] = all as [Machine, Machine];
+  await first.start();
+  await first.close();
+  cpSync(first.path, `${first.path}.copy`, { recursive: true });
+  await growCluster(all);
+  await first.wipe();
+  await eventually('the removal', () => second.server!.service.memberRemove(1));
+  await first.start({ join: second.clientAddress });
+  await first.wipe();
+  cpSync(`${first.path}.copy`, first.path, { recursive: true });
+  const { ended } = await first.start();
+  let message = '';
+  void ended.then((reason) => {
+    message = `${reason?.code} ${reason?.message}`;
+  });
+  await until(() => message !== '', 'the old copy to stop', 20_000);
+  assert.match(message, /^MEMBER_STATE_LOST .*expects the later member 4.*kvorum member remove 4/);
+});
+
 test('keeps a recovered node running when a lost member of its parent dials it', async () => {
   const [survivor, lost] = (await machines(2)) as [Machine, Machine];
   await growCluster([survivor, lost]);

@@ -30,6 +30,9 @@ const claimSchema = z.object({ id: z.number().int().min(1), isVoter: z.boolean()
 const querySchema = z.object({ lineage: claimSchema });
 type Claim = z.infer<typeof claimSchema>;
 
+const replacement = (id: NodeId): string =>
+  `To replace the member, remove it on a node that runs ("kvorum member remove ${id}"), then start it with an empty data directory and --join HOST:PORT`;
+
 export interface ForkCheckOptions {
   readonly record: LineageRecord;
   readonly raft: RaftCore;
@@ -74,16 +77,25 @@ export class ForkCheck {
     return encodeJson({ lineage: this.#claim() });
   }
 
-  /** Stops a new store if a member of another cluster expects one of its own at this address. */
-  onForeignDial({ clusterId, from, to, remote }: ForeignDial): void {
+  /** Stops a new or rolled-back store if a peer expects a member that it does not know at this address. */
+  onForeignDial({ isOwnCluster, clusterId, from, to, remote }: ForeignDial): void {
     const { record, raft, clock, stop } = this.#options;
-    const neverHadPeers = raft.status().configuration.lastId === raft.id && this.#isSoleVoter;
+    const { lastId } = raft.status().configuration;
+    if (isOwnCluster) {
+      // Only a sole voter can add members, so it knows every id.
+      if (!this.#isSoleVoter || to <= lastId) return;
+      return stop(
+        `this node knows no other voter, but node ${from} (${remote}) expects the later member ${to} at this address: the directory was copied back from before the cluster grew`,
+        replacement(to),
+      );
+    }
+    const neverHadPeers = lastId === raft.id && this.#isSoleVoter;
     const isNew =
       record.bootstrappedMs > 0 && Math.abs(clock.wallMs() - record.bootstrappedMs) < NEW_STORE_MS;
     if (!neverHadPeers || !isNew) return;
     stop(
       `this store began empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
-      `To replace the member, remove it on a node that runs ("kvorum member remove ${to}"), then start it with an empty data directory and --join HOST:PORT. To keep this store instead, stop the other cluster or choose another --peer-listen, and delete epochs.json`,
+      `${replacement(to)}. To keep this store instead, stop the other cluster or choose another --peer-listen, and delete epochs.json`,
     );
   }
 
