@@ -55,9 +55,15 @@ export async function readArchivedPast<T>(
   const reader = new ArchiveReader(target, key);
   const archive = await readArchive(target);
   const { generations } = archive.coverage;
-  if (moment.timeMs !== undefined) await assertReliableTime(target, archive.coverage, moment.timeMs);
+  const checkTime = async (generation?: string): Promise<void> => {
+    if (moment.timeMs !== undefined)
+      await assertReliableTime(target, archive.coverage, moment.timeMs, generation);
+  };
+  // Checked before planning too, because a wrong clock explains why a time is not covered.
+  await checkTime();
   let plan = planRestore(archive.coverage, moment);
   const { generation, notes } = plan;
+  await checkTime(generation);
   const parent = generations.find(({ name }) => name === generation)!;
   const knownRevision = generations.reduce((highest, { end }) => Math.max(highest, end.revision), 0);
   /** The problem of each unusable object. */

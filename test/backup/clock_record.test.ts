@@ -11,17 +11,32 @@ import { testPorts } from '../virtual_time.ts';
 import { MemoryTarget } from './archive_lab.ts';
 
 const REJECTED = 'INVALID_ARGUMENT';
+const COPIES = ['clock.json', 'clock.2.json'];
 
 function setUp() {
   const target = new MemoryTarget();
-  const state = { nowMs: 1_000_000, clusterId: '1', storeAheadMs: 0, isOff: false, reliableFromMs: 0 };
+  const state = {
+    nowMs: 1_000_000,
+    clusterId: '1',
+    generation: '1',
+    storeAheadMs: 0,
+    isOff: false,
+    reliableFromMs: 0,
+  };
   const clock = { wallMs: () => state.nowMs, monotonicMs: () => state.nowMs };
   const statuses = async (): Promise<NodeStatus[]> => {
     const metrics = clockMetrics({ ...state, timeMs: state.nowMs + state.storeAheadMs, offsetMs: 0 });
     return [{ role: 'leader', clusterId: state.clusterId, metrics } as NodeStatus];
   };
+  const provenGeneration = async (): Promise<string> => state.generation;
   const logger = new RecordedLogger();
-  const recorder = new ClockRecorder({ target, ports: { ...testPorts, clock }, logger, statuses });
+  const recorder = new ClockRecorder({
+    target,
+    ports: { ...testPorts, clock },
+    logger,
+    statuses,
+    provenGeneration,
+  });
   /** Updates the record, and returns the outcomes of restores at the given times. */
   const outcomes = async (changes: Partial<typeof state>, ...times: number[]): Promise<string[]> => {
     Object.assign(state, changes);
@@ -49,15 +64,36 @@ test("rejects times while the store clock differs from the archiver's clock", as
 test('keeps rejecting the times of a cluster that was replaced while its clock was off', async () => {
   const { outcomes } = setUp();
   await outcomes({ isOff: true });
-  assert.equal(await outcomes({ isOff: false, clusterId: '2' }, 999_999, 1_000_000), [REJECTED, 'fine']);
+  assert.equal(await outcomes({ isOff: false, clusterId: '2', generation: '2' }, 999_999, 1_000_000), [
+    REJECTED,
+    'fine',
+  ]);
+});
+
+test('rejects all times of a generation that was rolled back while its clock was off', async () => {
+  const { target, outcomes } = setUp();
+  await outcomes({ isOff: true });
+  assert.equal(await outcomes({ isOff: false, generation: '2' }, 999_999), [REJECTED]);
+  const later = (generation: string) =>
+    codeOf(assertReliableTime(target, coverageOf([]), 2_000_000, generation));
+  assert.equal([await later('1'), await later('2')], [REJECTED, 'fine']);
+});
+
+test('keeps rejecting times when one copy of the record is removed', async () => {
+  const { target, outcomes } = setUp();
+  await outcomes({ isOff: true });
+  await target.delete('clock.json');
+  assert.equal(await outcomes({}, 5), [REJECTED]);
+  await outcomes({ nowMs: 2_000_000 });
+  assert.ok(await target.get('clock.json'));
 });
 
 test('rewrites a record that was removed or damaged', async () => {
   const { target, outcomes } = setUp();
   await outcomes({ reliableFromMs: 500 });
-  await target.delete('clock.json');
+  for (const name of COPIES) await target.delete(name);
   assert.equal(await outcomes({ nowMs: 2_000_000 }, 499, 500), [REJECTED, 'fine']);
-  await target.put('clock.json', Buffer.from('{'));
+  for (const name of COPIES) await target.put(name, Buffer.from('{'));
   assert.equal(await outcomes({}, 3_000_000), [REJECTED]);
   assert.equal(await outcomes({ nowMs: 3_000_000 }, 2_999_999, 3_000_000), [REJECTED, 'fine']);
 });

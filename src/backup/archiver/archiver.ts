@@ -215,7 +215,7 @@ export class Archiver {
     this.#session = session;
     this.#state = 'archiving';
     const renewing = this.#renew(holdsLease, leaseTtlMs / 4, stopSignal);
-    const recording = this.#recordClock(stopSignal);
+    const recording = this.#recordClock(session, stopSignal);
     try {
       await session.run(stopSignal);
     } finally {
@@ -232,11 +232,15 @@ export class Archiver {
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
   }
 
-  async #recordClock(signal: AbortSignal): Promise<void> {
+  async #recordClock(session: ArchiveSession, signal: AbortSignal): Promise<void> {
     const { source, ports } = this.#options;
     const statuses = source.statuses?.bind(source, signal);
     if (statuses === undefined) return;
-    const recorder = new ClockRecorder({ ...this.#options, statuses });
+    const provenGeneration = async (): Promise<string | undefined> => {
+      const { open, probe } = session;
+      return (await open?.anchor.compare(probe)) === 'same' ? open?.name : undefined;
+    };
+    const recorder = new ClockRecorder({ ...this.#options, statuses, provenGeneration });
     while (!signal.aborted) {
       await recorder.update();
       await pause(ports, CLOCK_CHECK_MS, signal);
