@@ -21,6 +21,18 @@ export function checksumOf(document: object): string {
     .padStart(8, '0');
 }
 
+const checksummedSchema = z.looseObject({ checksum: checksumSchema });
+
+/**
+ * Verifies the checksum of a parsed document, and validates the rest.
+ * @throws Error if either fails
+ */
+export function verifyChecksummed<T>(parsed: unknown, schema: z.ZodType<T>): T {
+  const { checksum, ...document } = checksummedSchema.parse(parsed);
+  if (checksum !== checksumOf(document)) throw new Error('the checksum is wrong');
+  return schema.parse(document);
+}
+
 /** Larger numbers are not valid format versions. */
 const MAX_VERSION = 0xffff;
 const versionSchema = z.looseObject({

@@ -20,7 +20,7 @@ import type { Random } from '../../ports.ts';
 import { wasRemoved } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import { checksumOf, checksumSchema, rejectNewerFormat, writeChecksummedJson } from './checksummed_json.ts';
+import { rejectNewerFormat, verifyChecksummed, writeChecksummedJson } from './checksummed_json.ts';
 
 const FORMAT_VERSION = 1;
 const FILE = 'epochs.json';
@@ -41,7 +41,6 @@ const documentSchema = z.strictObject({
   peers: z.array(epochSchema.extend({ id: z.number().int().min(1) })),
 });
 type Document = z.infer<typeof documentSchema>;
-const checksummedSchema = z.looseObject({ checksum: checksumSchema });
 
 /** The fields of node.json that this module needs. */
 interface InitialIdentity {
@@ -89,9 +88,7 @@ async function readEpochFile(disk: Disk, path: string): Promise<Document | undef
   try {
     const parsed: unknown = JSON.parse(text);
     rejectNewerFormat(file, parsed, FORMAT_VERSION);
-    const { checksum, ...document } = checksummedSchema.parse(parsed);
-    if (checksum !== checksumOf(document)) throw new Error('the checksum is wrong');
-    return documentSchema.parse(document);
+    return verifyChecksummed(parsed, documentSchema);
   } catch (cause) {
     if (cause instanceof KvError) throw cause;
     const problem = messageOf(cause);

@@ -23,12 +23,11 @@ import {
   MARK_BYTES,
   mergeLineages,
 } from '../../wire/messages/lineage.ts';
-import { checksumOf, checksumSchema, writeChecksummedJson } from './checksummed_json.ts';
+import { verifyChecksummed, writeChecksummedJson } from './checksummed_json.ts';
 
 const FORMAT_VERSION = 1;
 export const LINEAGE_FILE = 'lineage.json';
 
-const checksummedSchema = z.looseObject({ checksum: checksumSchema });
 const documentSchema = z.object({
   formatVersion: z.literal(FORMAT_VERSION),
   clusterId: z.string(),
@@ -57,9 +56,7 @@ export async function readLineageFile(disk: Disk, path: string, clusterId: strin
   if (!(await disk.exists(file))) return NOTHING_STORED;
   try {
     const text = new TextDecoder().decode(await disk.readFile(file));
-    const { checksum, ...document } = checksummedSchema.parse(JSON.parse(text));
-    if (checksum !== checksumOf(document)) throw new Error('checksum mismatch');
-    const stored = documentSchema.parse(document);
+    const stored = verifyChecksummed(JSON.parse(text), documentSchema);
     // `recover` of an earlier release leaves the old cluster's file in place.
     return stored.clusterId === clusterId ? stored : NOTHING_STORED;
   } catch (error) {

@@ -5,26 +5,28 @@
  * A node cannot know which of two clocks is wrong, or since when. So it translates no time. It rejects all of
  * them while the clocks disagree, and afterwards those from before they agreed again.
  *
- *     clock.json := { isOff, reliableFromMs, checksum }      missing until the clocks first disagree
+ *     clock.json := { formatVersion, isOff, reliableFromMs, checksum }    missing until the clocks disagree
  *
  * Invariant: a wall clock that jumps away and back within one process costs no past times.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
+import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Clock } from '../../ports.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { type ClockStatus, MAX_CLOCK_OFFSET_MS, offsetText } from '../../wire/messages/clock_status.ts';
-import { checksumOf, writeChecksummedJson } from '../directory/checksummed_json.ts';
+import { verifyChecksummed, writeChecksummedJson } from '../directory/checksummed_json.ts';
 import { SLEW, type StoreClock } from './store_clock.ts';
 
+const FORMAT_VERSION = 1;
 const FILE = 'clock.json';
 const AGREED_OFFSET_MS = MAX_CLOCK_OFFSET_MS / 2;
 /** Half the time that slewing needs from disagreement to agreement. Only a jump is faster. */
 const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
 
-const schema = z.object({ isOff: z.boolean(), reliableFromMs: z.number(), checksum: z.string() });
+const schema = z.object({ isOff: z.boolean(), reliableFromMs: z.number() });
 type Saved = Pick<ClockStatus, 'isOff' | 'reliableFromMs'>;
 
 export interface ClockCheckOptions {
@@ -39,6 +41,7 @@ export interface ClockCheckOptions {
 
 export class ClockCheck {
   readonly #options: ClockCheckOptions;
+  readonly #warnings: BoundedWarnings;
   #state: Saved = { isOff: false, reliableFromMs: 0 };
   #saved = this.#state;
   #saving: Promise<void> | undefined;
@@ -47,6 +50,7 @@ export class ClockCheck {
 
   constructor(options: ClockCheckOptions) {
     this.#options = options;
+    this.#warnings = new BoundedWarnings(options.logger, options.clock);
   }
 
   /** @throws DiskError */
@@ -120,21 +124,20 @@ export class ClockCheck {
   }
 
   async #save(): Promise<void> {
-    const { disk, path, logger } = this.#options;
+    const { disk, path } = this.#options;
     const state = this.#state;
     try {
-      await writeChecksummedJson(disk, path, FILE, state);
+      await writeChecksummedJson(disk, path, FILE, { formatVersion: FORMAT_VERSION, ...state });
       this.#saved = state;
     } catch (error) {
-      logger.debug(`${FILE} could not be written; retrying`, { error });
+      this.#warnings.warn(`${FILE} could not be written; retrying`, { error });
     }
   }
 }
 
 function parse(bytes: Uint8Array): Saved | undefined {
   try {
-    const { checksum, ...saved } = schema.parse(JSON.parse(new TextDecoder().decode(bytes)));
-    return checksum === checksumOf(saved) ? saved : undefined;
+    return verifyChecksummed(JSON.parse(new TextDecoder().decode(bytes)), schema);
   } catch {
     // The caller handles a damaged file.
     return undefined;
