@@ -36,7 +36,7 @@ const LINE_COVERAGE_PERCENT = 95;
  * them 50% slower.
  */
 const NO_COVERAGE =
-  /^(storage\/trees|raft|differential|foreign|docs|package|releases|drill|deploy|chaos|threads|kv|end_to_end|sim\/check|node\/.*(crash|repair|disk|room)).*\.slow\.test\.js$/;
+  /^(storage\/trees|raft|differential|foreign|docs|package|releases|drill|deploy|chaos|operator|threads|kv|end_to_end|sim\/check|node\/.*(crash|repair|disk|room)).*\.slow\.test\.js$/;
 /** The runner starts an extra file when the CPU idle ratio between two samples exceeds this value. */
 const MIN_IDLE_RATIO = 0.3;
 const CPU_SAMPLE_INTERVAL_MS = 3_000;

@@ -1,10 +1,10 @@
-/** Checks that `npm run sim`, `chaos`, `mutants` and `bench` print help and name an invalid option. */
+/** Checks that `npm run sim`, `chaos` and the other tools print help and name an invalid option. */
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
 
-const TOOLS = ['src/sim', 'test/chaos', 'test/mutants', 'bench'];
+const TOOLS = ['src/sim', 'test/chaos', 'test/mutants', 'test/operator', 'bench'];
 
 function run(tool: string, option: string) {
   const main = fileURLToPath(new URL(`../../${tool}/main.js`, import.meta.url));

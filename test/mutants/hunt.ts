@@ -1,14 +1,15 @@
 /**
- * Child process of main.ts. For each planted bug it receives, it runs the simulator on the mutated build
- * until a run fails, then reports the result. The same run must pass without the bug.
+ * Child process of main.ts. For each planted bug it receives, it runs the simulator or the careless operator
+ * on the mutated build until a run fails, then reports the result. The same run must pass without the bug.
  *
  * It is a separate process because a bug may also hang, crash or exhaust memory.
  */
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import { runSeed } from '../../src/sim/run.ts';
+import type { runSeed } from '../../src/sim/run.ts';
+import type { OperatorRun, runOperator } from '../operator/run.ts';
 import { ModuleGraph, removeMutant } from './plant.ts';
-import { PLANTED_BUGS } from './planted.ts';
+import { PLANTED_BUGS, type PlantedBug } from './planted.ts';
 
 export interface MutantTask {
   /** Name of the planted bug. */
@@ -36,6 +37,21 @@ export interface MutantResult {
 
 const modules = await ModuleGraph.read(join(dirname(fileURLToPath(import.meta.url)), '..', '..'));
 
+async function failureOf(
+  build: string,
+  bug: PlantedBug,
+  seed: number,
+  ops: number,
+): Promise<OperatorRun['failure']> {
+  const load = <T>(file: string): Promise<T> => import(pathToFileURL(join(build, file)).href);
+  if (bug.operatorStep !== undefined) {
+    const operator = await load<{ runOperator: typeof runOperator }>('test/operator/run.js');
+    return (await operator.runOperator(seed, { favourite: bug.operatorStep })).failure;
+  }
+  const simulator = await load<{ runSeed: typeof runSeed }>('src/sim/run.js');
+  return (await simulator.runSeed({ ...bug.settings, seed, ops })).failure;
+}
+
 async function searchSeeds({
   name,
   seed: first,
@@ -47,15 +63,11 @@ async function searchSeeds({
   if (bug === undefined) throw new Error(`there is no planted bug ${name}`);
   const copy = await modules.plant(bug);
   try {
-    const changed: { runSeed: typeof runSeed } = await import(
-      pathToFileURL(join(copy, 'src', 'sim', 'run.js')).href
-    );
     for (let seed = first; seed < first + seeds; seed++) {
-      const run = { ...bug.settings, seed, ops };
-      const { failure } = await changed.runSeed(run);
+      const failure = await failureOf(copy, bug, seed, ops);
       if (failure === undefined) continue;
       const { invariant, message } = failure;
-      const without = (await runSeed(run)).failure;
+      const without = await failureOf(modules.build, bug, seed, ops);
       return {
         seed,
         invariant,

@@ -2,7 +2,7 @@
  * Bugs that occurred in real stores of this kind, each expressed as a local edit of the compiled code.
  *
  * plant.ts applies one bug at a time to a copy of the build, so none reaches the package. table.test.ts
- * checks that each edit still applies. main.ts checks that the simulator detects each bug.
+ * checks that each edit still applies. main.ts checks that the simulator or the operator detects each bug.
  */
 import type { FaultPlan } from '../../src/sim/faults/fault_plan.ts';
 import type { RunOptions } from '../../src/sim/run.ts';
@@ -19,6 +19,8 @@ export interface PlantedBug {
   readonly edits: readonly Edit[];
   /** Faults, sizes and settings that expose the bug. By default the seed determines them. */
   readonly settings?: RunSettings;
+  /** If set, the careless operator (test/operator) must find the bug, and takes this step often. */
+  readonly operatorStep?: string;
   /** The violations expected from this bug. Any other violation does not count as detection. */
   readonly by: readonly string[];
   /**
@@ -726,5 +728,79 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
           "if (at + bytes.length <= this.#receivedBytes) {\n            this.emit('data', bytes);\n            return;\n        }",
       },
     ],
+  },
+  {
+    name: 'restore-picks-a-history',
+    seed: 1,
+    what: 'A restore takes the newest of several unrelated histories: after two clusters shared a place, or a node started empty, it returns the wrong store.',
+    file: 'src/backup/archive/restore_plan.js',
+    operatorStep: 'sharePlace',
+    by: ['restore-chooses'],
+    edits: [{ find: 'if (length === 1)', replace: 'if (length >= 1)' }],
+  },
+  {
+    name: 'restore-reuses-revisions',
+    seed: 1,
+    what: 'A restore raises the revision from the restored point alone: revisions and fences fall below those of an earlier restore.',
+    file: 'src/node/offline/restore_past.js',
+    operatorStep: 'restoreSite',
+    by: ['revisions-rise'],
+    edits: [{ find: 'past.knownRevision ?? 0', replace: '0' }],
+  },
+  {
+    name: 'restore-trusts-a-wrong-clock',
+    seed: 1,
+    what: 'A restore to a time ignores that a wrong clock has dated the writes: it returns the store of another moment.',
+    file: 'src/backup/archived_past.js',
+    operatorStep: 'wrongClock',
+    by: ['restore-moment'],
+    edits: [
+      {
+        find: 'await assertReliableTime(target, archive.coverage, moment.timeMs, generation);',
+        replace: ';',
+      },
+    ],
+  },
+  {
+    name: 'archive-is-audited-once',
+    seed: 3,
+    what: 'An archiver checks its objects only at its start: after one is damaged or removed, the newest state stays lost.',
+    file: 'src/backup/archiver/archive_maintenance.js',
+    operatorStep: 'damageObject',
+    by: ['archive-heals'],
+    edits: [{ find: ' && atMs - audited.atMs < AUDIT_INTERVAL_MS', replace: ' && atMs >= 0' }],
+  },
+  {
+    name: 'archiver-trusts-the-cluster-id',
+    seed: 1,
+    what: 'An archiver continues a generation if cluster id, index and term fit: a cluster that was rolled back is appended to its old archive.',
+    file: 'src/backup/archiver/history_anchor.js',
+    operatorStep: 'rewindUnseen',
+    by: ['one-history', 'never-existed', 'restore-moment', 'archive-heals'],
+    edits: [
+      {
+        find: 'return clusterId !== this.#point.clusterId || findFork(this.#point.lineage, lineage) !== undefined;',
+        replace: 'return clusterId !== this.#point.clusterId;',
+      },
+      { find: 'const verdict = await this.#compareWitness(probe);', replace: "const verdict = 'same';" },
+    ],
+  },
+  {
+    name: 'emptied-founder-serves-on',
+    seed: 4,
+    what: 'A founder that lost its disk and began a new store ignores the members that dial it: two stores answer at the addresses of one cluster.',
+    file: 'src/node/checks/fork_check.js',
+    operatorStep: 'wipe',
+    by: ['members-agree'],
+    edits: [{ find: 'if (!neverHadPeers || !isNew)', replace: 'if (!neverHadPeers || isNew)' }],
+  },
+  {
+    name: 'client-follows-a-rollback',
+    seed: 1,
+    what: 'A client compares the cluster id alone: it moves to a cluster that was rolled back or bootstrapped again, and its acknowledged writes are gone.',
+    file: 'src/client/cluster/known_cluster.js',
+    operatorStep: 'rollBack',
+    by: ['client-keeps-history'],
+    edits: [{ find: 'if (fork !== undefined) {', replace: 'if (fork === null) {' }],
   },
 ];

@@ -44,7 +44,7 @@ export interface SimNodeOptions {
   readonly member: Member;
   readonly config: SimConfig;
   readonly scheduler: Scheduler;
-  readonly network: NodeNetwork;
+  readonly network: Pick<NodeNetwork, 'transport'>;
   readonly trace: Trace;
   readonly random: SeededRandom;
   /** Returns the identity to use if the data directory is new. */
