@@ -11,6 +11,7 @@ const USAGE = `usage: npm run operator -- [OPTIONS]
 
   --seed N       the first seed (1)
   --seeds N      how many seeds (50)
+  --favourite S  take this step half of the time: wipe, rollBack, wrongClock, ...
   --verbose      print every step, with the logs of nodes and archivers
 
 Example: npm run operator -- --seeds 500`;
@@ -28,6 +29,7 @@ async function main(): Promise<number> {
     options: {
       seed: { type: 'string', default: '1' },
       seeds: { type: 'string', default: `${SEEDS_FOR_ALL}` },
+      favourite: { type: 'string' },
       verbose: { type: 'boolean', default: false },
     },
   });
@@ -35,12 +37,12 @@ async function main(): Promise<number> {
   const tally = new Tally();
   let failed = 0;
   for (let seed = first; seed < first + seeds; seed++) {
-    const run = await runOperator(seed, { verbose: values.verbose });
+    const run = await runOperator(seed, values);
     tally.add(run);
     if (values.verbose) console.log(run.log.join('\n'));
     if (run.failure === undefined) continue;
     failed++;
-    console.log(`${describeFailure(seed, values.verbose ? { ...run, steps: [] } : run)}\n`);
+    console.log(`${describeFailure(seed, values, values.verbose ? { ...run, steps: [] } : run)}\n`);
   }
   for (const [what, count] of [...tally.counts].sort()) console.log(`${String(count).padStart(7)}  ${what}`);
   const missing = seeds < SEEDS_FOR_ALL ? [] : tally.missing;

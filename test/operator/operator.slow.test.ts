@@ -5,15 +5,17 @@ import { test } from '../suite.ts';
 import { runOperator } from './run.ts';
 import { describeFailure, Tally } from './tally.ts';
 
-const SEEDS = 12;
+/** About 15 seeds suffice. */
+const MAX_SEEDS = 100;
+/** These steps have the most variants. */
+const FAVOURITES = [undefined, 'wipe', 'rollBack'];
 
 test('restores are true and members agree when an operator makes every mistake', async () => {
   const tally = new Tally();
-  const first = firstSeed();
-  // Goes on until every fault and every success has occurred.
-  for (let seed = first; seed < first + SEEDS || (tally.missing.length > 0 && seed < first + 100); seed++) {
-    const run = await runOperator(seed);
-    assert.is(run.failure, undefined, describeFailure(seed, run));
+  for (let seed = firstSeed(); tally.missing.length > 0 && seed < firstSeed() + MAX_SEEDS; seed++) {
+    const options = { favourite: FAVOURITES[seed % FAVOURITES.length] };
+    const run = await runOperator(seed, options);
+    assert.is(run.failure, undefined, describeFailure(seed, options, run));
     tally.add(run);
   }
   assert.equal(tally.missing, []);

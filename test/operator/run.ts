@@ -30,8 +30,8 @@ export interface OperatorRun {
 export interface OperatorOptions {
   /** Records the logs. */
   readonly verbose?: boolean;
-  /** The name of a step to take half of the time, which makes a planted bug likelier. */
-  readonly favourite?: string;
+  /** The name of a step to take half of the time. */
+  readonly favourite?: string | undefined;
 }
 
 async function play(operator: Operator, { favourite }: OperatorOptions): Promise<void> {

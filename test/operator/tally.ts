@@ -1,5 +1,5 @@
 /** Sums up runs of the operator, and says what they never did. A run that does nothing proves nothing. */
-import type { OperatorRun } from './run.ts';
+import type { OperatorOptions, OperatorRun } from './run.ts';
 
 /** Every fault, and every kind of success. */
 const REQUIRED: readonly string[] = [
@@ -39,7 +39,12 @@ export class Tally {
   }
 }
 
-export function describeFailure(seed: number, { failure, steps }: OperatorRun): string {
-  const again = `again: npm run operator -- --seed ${seed} --seeds 1 --verbose`;
+export function describeFailure(
+  seed: number,
+  { favourite }: OperatorOptions,
+  { failure, steps }: OperatorRun,
+): string {
+  const flag = favourite === undefined ? '' : ` --favourite ${favourite}`;
+  const again = `again: npm run operator -- --seed ${seed} --seeds 1 --verbose${flag}`;
   return [...steps, `seed ${seed} fails, by ${failure?.invariant}: ${failure?.message}`, again].join('\n');
 }
