@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 import type { ReadCallOptions, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
+import { parseReadTimeMs } from '../../foundation/durations.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { storeClockOffsetMs } from '../store_time.ts';
 
@@ -52,7 +53,7 @@ export function readOptions(flags: ReadFlags): ReadCallOptions {
  * @throws KvError INVALID_ARGUMENT
  */
 function parseTimeMs(text: string): number {
-  const timeMs = /^\d+$/.test(text) ? Number(text) : Date.parse(text);
+  const timeMs = parseReadTimeMs(text);
   if (Number.isSafeInteger(timeMs) && timeMs >= 0) return timeMs;
   throw new KvError(
     'INVALID_ARGUMENT',

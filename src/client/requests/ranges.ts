@@ -51,6 +51,8 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
   if (atTimeMs !== undefined) {
     if (!Number.isSafeInteger(atTimeMs) || atTimeMs < 0)
       throw invalidArgument(`atTimeMs is ${atTimeMs}, allowed: whole milliseconds from 0`);
+    if (atTimeMs >= 1e9 && atTimeMs < 1e10)
+      throw invalidArgument(`atTimeMs is ${atTimeMs}, which looks like seconds: multiply it by 1,000`);
     if (options.revision !== undefined) throw invalidArgument('a read names either a revision or a time');
   }
   return { level, minRevision: level === 'sequential' ? seenRevision : 0, revision, atTimeMs };

@@ -1,6 +1,7 @@
 /** Tests the watch route with a client that follows the HTML standard's rules for an EventSource. */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/index.ts';
+import { failureOf } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
@@ -124,6 +125,25 @@ test('answers COMPACTED when changes were compacted while it was disconnected', 
     (await new RestClient(server.tcp).json('watch?prefix=lost/', { headers }, 410)).code,
     'COMPACTED',
   );
+});
+
+test('answers FUTURE_REVISION when the client has seen more than the store has', async () => {
+  const { revision } = await store.put('ahead/1', 'x');
+  const headers = { 'last-event-id': String(revision + 1) };
+  const problem = await new RestClient(server.tcp).json('watch?prefix=ahead/', { headers }, 400);
+  assert.is(problem.code, 'FUTURE_REVISION');
+});
+
+test('refuses the time of a read when it can be read in two ways', async () => {
+  const rest = new RestClient(server.tcp);
+  const seconds = Math.floor(Date.now() / 1_000);
+  for (const at of ['2026', `${seconds}`, '01/02/2026', '2026-01-02T10:00', '2026-01-02 10:00:00.5'])
+    assert.is((await rest.json(`kv?at=${encodeURIComponent(at)}`, {}, 400)).code, 'INVALID_ARGUMENT', at);
+  for (const at of ['2001-01-02T10:00Z', '2001-01-02T10:00:00+01:00', '2001-01-02', '1000000000000']) {
+    const { code } = await rest.json(`kv?at=${encodeURIComponent(at)}`, {}, 410);
+    assert.is(code, 'COMPACTED', at);
+  }
+  assert.match((await failureOf(store.count({ atTimeMs: seconds }))).message, 'looks like seconds');
 });
 
 test.run();

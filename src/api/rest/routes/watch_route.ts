@@ -9,8 +9,10 @@
  * - A client that stops reading pauses the watch instead of growing the node's memory.
  */
 import * as z from 'zod';
+import { KvError } from '../../../errors.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
-import type { WatchHandle } from '../../../service/service.ts';
+import { keyAfter } from '../../../record.ts';
+import type { CallOptions, Service, WatchHandle } from '../../../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
 import type { HttpBodyStream, HttpResponse } from '../../http/exchange.ts';
 import { splitByRevision } from '../../watch_batches.ts';
@@ -79,6 +81,8 @@ async function sendChanges({
     finish();
   });
   answer.onDrain(() => handle?.resume());
+  if (headers['last-event-id'] !== undefined)
+    await assertRevisionExists(door.service, request.start, fromRevision - 1, options);
   handle = await door.service.watch(
     { ...request, fromRevision },
     {
@@ -100,6 +104,33 @@ async function sendChanges({
   );
   if (closed) handle.cancel();
   else stream ??= beginEventStream(answer, handle.fromRevision);
+}
+
+/**
+ * A client that has seen more than the store has comes from another history, and would wait past changes.
+ * @throws KvError FUTURE_REVISION
+ */
+async function assertRevisionExists(
+  service: Service,
+  start: Uint8Array,
+  seen: number,
+  options: CallOptions,
+): Promise<void> {
+  if (service.summary().revision >= seen) return;
+  const page = { start, end: keyAfter(start), reverse: false, keysOnly: true, limit: 1, maxBytes: 1 };
+  try {
+    await service.scan({ ...page, level: 'linearizable', minRevision: 0, revision: 0 }, options);
+  } catch (error) {
+    // Without a leader this node may only lag, and an error would close the EventSource for good.
+    if (error instanceof KvError && error.retryable) return;
+    throw error;
+  }
+  const { revision } = service.summary();
+  if (revision >= seen) return;
+  throw new KvError(
+    'FUTURE_REVISION',
+    `Last-Event-ID is ${seen}, but the store is at revision ${revision}: it was emptied or rolled back; list the keys again`,
+  );
 }
 
 /** Confirms to the client that the watch is active, and from which revision. 0 means unknown. */

@@ -4,7 +4,7 @@
 
 import * as z from 'zod';
 import { invalidArgument } from '../../../errors.ts';
-import { parseDurationMs } from '../../../foundation/durations.ts';
+import { parseDurationMs, parseReadTimeMs } from '../../../foundation/durations.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import type { ReadLevel, ReadOptions } from '../../../wire/messages/messages.ts';
@@ -136,8 +136,12 @@ export function readOptionsOf({
   at,
 }: ParsedParams<typeof READ_QUERY>): ReadOptions {
   if (at === undefined) return { level, minRevision: 0, revision };
-  const atTimeMs = /^\d+$/.test(at) ? Number(at) : Date.parse(at);
+  // A time of day without a zone would be read in the node's zone, which the caller cannot know.
+  const lacksZone = /\d:\d\d(\.\d+)?$/.test(at) && !/:\d\d(\.\d+)?\s*(gmt|utc)?[+-]\d\d:\d\d$/i.test(at);
+  const atTimeMs = lacksZone ? Number.NaN : parseReadTimeMs(at);
   if (!Number.isSafeInteger(atTimeMs) || revision !== 0)
-    throw invalidArgument('at is a date or milliseconds since 1970, and not together with revision');
+    throw invalidArgument(
+      'at is a date with its zone (2026-05-01T12:00Z) or milliseconds since 1970, and not together with revision',
+    );
   return { level, minRevision: 0, revision: 0, atTimeMs };
 }
