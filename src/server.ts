@@ -197,7 +197,7 @@ async function startNodeAndDoors(
   probes.opened(node);
   peerTls?.checkOwnCertificate(node.identity.nodeId);
   warnIfReadable(resolve(options.path), options.logger);
-  warnIfAlone(options.founders, node.service.knownMembers(), options.logger);
+  warnIfAlone(options, node.service.knownMembers(), options.logger);
   const natsName = bus === undefined ? undefined : natsNameOfNode(config, node.identity);
   const own = ownAddressesOf(options, node.identity.nodeId, addresses, natsName);
   const ownAddresses = new AddressReconciler({

@@ -69,13 +69,18 @@ export function requireOwnId({ id, members }: Founders): number {
   return id;
 }
 
-/** A directory keeps its members, so an operator who adds a list would wrongly count on replicas. */
+/** A directory keeps its members, so an operator who adds a list or --join gets no replicas. */
 export function warnIfAlone(
-  founders: Founders | undefined,
+  { founders, join }: { readonly founders?: Founders | undefined; readonly join?: string | undefined },
   members: readonly Member[],
   logger: Logger,
 ): void {
-  if (members.length !== 1 || founders === undefined || founders.members.length === 1) return;
+  if (members.length !== 1) return;
+  if (join !== undefined)
+    logger.warn('this node is alone, and its data is not replicated: --join takes only an empty directory', {
+      correctWith: 'start it with an empty directory to join, or without --join to keep this store',
+    });
+  if (founders === undefined || founders.members.length === 1) return;
   logger.warn('this node is alone, and its data is not replicated: --cluster founds only new clusters', {
     listed: founders.members.length,
     correctWith: 'start the other nodes with --join and empty directories, without --id and --cluster',

@@ -15,9 +15,9 @@ test('a node that was founded alone stays alone with a list of two, and warns', 
     { id: 2, clientAddress: other!, peerAddress: otherPeer! },
   ];
   const config = { server: { clientListen: own, peerListen: ownPeer, etcdListen: '127.0.0.1:0' } };
-  const start = async (path: string, founders?: Founders) => {
+  const start = async (path: string, founders?: Founders, join?: string) => {
     const logger = new RecordedLogger();
-    const server = await startServer({ path, logger, config, founders });
+    const server = await startServer({ path, logger, config, founders, join });
     const count = server.service.knownMembers().length;
     await server.stop();
     return [count, logger.messagesAt('warn').some((message) => message.includes('not replicated'))];
@@ -26,6 +26,7 @@ test('a node that was founded alone stays alone with a list of two, and warns', 
   assert.equal(await start(path), [1, false]);
   assert.equal(await start(path, { id: 1, members: members.slice(0, 1) }), [1, false]);
   assert.equal(await start(path, { id: 1, members }), [1, true]);
+  assert.equal(await start(path, undefined, other), [1, true]);
   assert.equal(await start(`${path}-new`, { id: 1, members }), [2, false]);
 });
 

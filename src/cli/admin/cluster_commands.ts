@@ -30,7 +30,8 @@ export function addClusterCommands(program: Command): void {
             note(`node ${id} at ${clientAddress} does not answer${text === undefined ? '' : `: ${text}`}`);
           else if (text !== undefined) note(`node ${id}: ${text}`);
         }
-        if (!nodes.some(({ role }) => role === 'leader')) note('no leader at the moment');
+        if (!nodes.some(({ role }) => role === 'leader'))
+          note('no leader at the moment; if a majority is lost for good, see kvorum recover --help');
       }),
     );
 

@@ -70,7 +70,7 @@ async function printSurvivorComparison(directories: readonly string[], isJson: b
   if (clusters.size > 1)
     throw new KvError(
       'INVALID_ARGUMENT',
-      `the directories belong to ${clusters.size} clusters: compare those of one`,
+      `the directories belong to ${clusters.size} clusters: compare those of one (${survivors.map(({ path, identity }) => `${path}: ${identity.clusterId}`).join(', ')})`,
     );
   if (survivors.length === 0) throw new KvError('NOT_FOUND', 'none of the directories can be recovered');
   const sorted = survivors.sort((a, b) => compareSurvivors(b, a));

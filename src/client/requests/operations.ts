@@ -67,7 +67,8 @@ export function checkValue(value: unknown, maxValueBytes: number): asserts value
 export function checkTtl(ttlMs: number | undefined, what = 'ttlMs'): number {
   if (ttlMs === undefined) return 0;
   if (!Number.isSafeInteger(ttlMs) || ttlMs < 0) {
-    throw new KvError('INVALID_ARGUMENT', `${what} is ${ttlMs}, allowed: whole milliseconds from 0`);
+    const shown = typeof ttlMs === 'string' ? `the text ${JSON.stringify(ttlMs)}` : ttlMs;
+    throw new KvError('INVALID_ARGUMENT', `${what} is ${shown}, allowed: whole milliseconds from 0`);
   }
   return ttlMs;
 }

@@ -16,13 +16,14 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
   [
     `ttlMs ttl TTL ex px exAt pxAt expire expires expiry expireIn expiresIn expireAt expiresAt expireAtMs expiresAtMs
      expireAfter expireAfterSeconds expiration expirationTtl ttlSeconds ttlSecs ttlSec ttlMillis timeToLive maxAge
-     lifetime duration seconds milliseconds keepTtl persist remainingMs`,
+     lifetime duration seconds milliseconds remainingMs`,
   ],
+  ['keepTtl persist', 'a put without ttlMs ends the expiry; touch changes it alone'],
   ['lease leaseId session sessionId'],
   ['timeoutMs wait timeout timeoutSeconds deadline waitMs waitTime maxWait acquireTimeout block blocking'],
   ['signal abortSignal abort'],
   [
-    `compare if when condition conditions check checks compares comparisons precondition preconditions onlyIf nx
+    `compare if when condition conditions check checks compares comparisons precondition preconditions guard onlyIf nx
      xx cas ifNotExists ifExists ifAbsent ifPresent ifNew ifMatch ifNoneMatch ifEq ifNe ifValue ifVersion
      ifRevision onlyIfNew onlyIfMatch onlyIfAbsent notExists mustExist createOnly noOverwrite overwrite upsert
      prevExist prevValue prevIndex previousSeq expected expectedValue expectedVersion expectedRevision etag
@@ -33,10 +34,10 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
   ['else failure otherwise'],
   ['start from fromKey min begin startKey startAt lower lowerBound ge gte'],
   ['end range_end to toKey max stop until endKey endBefore upper upperBound lt before'],
-  [
-    'gt cursor after startAfter exclusiveStartKey continuationToken continue pageToken marker offset skip page',
-  ],
-  ['lte le endAt inclusive inclusiveEnd exclusive exclusiveStart'],
+  ['gt after startAfter exclusiveStartKey exclusiveStart'],
+  ['cursor continuationToken continue pageToken marker offset skip page', 'gt continues after a key'],
+  ['lte le endAt inclusive inclusiveEnd'],
+  ['is operator comparator not negate'],
   ['prefix withPrefix keyPrefix startsWith beginsWith recursive recurse match pattern glob namespace range'],
   ['limit count take first last top size maxResults maxCount pageSize batchSize'],
   ['reverse sortOrder reversed descending desc descend ascending asc order direction'],
@@ -78,7 +79,7 @@ const OTHER_WORDS = `
   ltEncoding lteEncoding
   filter filters where noPut noDelete ignoreDeletes progressNotify fragment watchId target result delimiter
   separator metadata flags acquire release append noDupData force dryRun cacheTtl fillCache createIfMissing
-  errorIfExists`;
+  errorIfExists exclusive exclude except suffix endsWith olderThan encryptionKey`;
 
 let byWord: Map<string, Synonyms> | undefined;
 

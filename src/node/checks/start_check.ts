@@ -310,7 +310,7 @@ export class StartCheck {
   stopForGood(problem: string, remedy?: string): void {
     const { record, raft, path, logger, onFailure } = this.#options;
     if (this.#closed || record.lost !== '') return;
-    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it on a node that runs ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster`;
+    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it on a node that runs ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster. If no majority is left, run "kvorum recover" on a member that has its data`;
     const message = `${path}: ${problem}. ${remedy ?? replace}`;
     this.#epoch = undefined;
     this.#passed = false;
