@@ -42,15 +42,6 @@ export function parseRetentionMs(name: string, text: string): number {
   );
 }
 
-/**
- * Parses the time of a read: Unix milliseconds or a date. Returns NaN for a text that can be read in two
- * ways: Unix seconds, a year or date in digits alone, or a date that begins with its day or month.
- */
-export function parseReadTimeMs(text: string): number {
-  if (/^\d{4,12}$|^\s*\d{1,2}[/.-]\d/.test(text)) return Number.NaN;
-  return /^\d+$/.test(text) ? Number(text) : Date.parse(text);
-}
-
 /** Formats a duration exactly, omitting zero units: `5 s`, `1 h 30 min`. */
 export function formatDuration(ms: number): string {
   const parts: string[] = [];

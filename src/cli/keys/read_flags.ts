@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import type { ReadCallOptions, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { parseReadTimeMs } from '../../foundation/durations.ts';
+import { parseReadTimeMs } from '../../wire/read_time.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { storeClockOffsetMs } from '../store_time.ts';
 

@@ -4,10 +4,11 @@
 
 import * as z from 'zod';
 import { invalidArgument } from '../../../errors.ts';
-import { parseDurationMs, parseReadTimeMs } from '../../../foundation/durations.ts';
+import { parseDurationMs } from '../../../foundation/durations.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import type { ReadLevel, ReadOptions } from '../../../wire/messages/messages.ts';
+import { parseReadTimeMs } from '../../../wire/read_time.ts';
 import { decodeBase64 } from '../../base64.ts';
 import { HttpProblem } from './problem.ts';
 import type { ParsedParams } from './route.ts';
