@@ -11,6 +11,7 @@
  * retained.
  */
 import type { KeyEntry } from '../client/types/store_types.ts';
+import { isContenderKey } from '../recipes/lock_queue.ts';
 import { compareKeys } from '../record.ts';
 
 /** A restored TTL ends later than the original by the latency of its write. */
@@ -37,6 +38,8 @@ export type ChangeKind =
   | 'ended'
   /** The key was rewritten, and its old TTL or lease has ended. */
   | 'outlived'
+  /** The key is or was an entry of a lock or an election, which only its contender may write. */
+  | 'contender'
   | 'same';
 
 export interface KeyChange {
@@ -81,6 +84,8 @@ async function changeOf(
   present: KeyEntry | undefined,
 ): Promise<KeyChange> {
   const key = (past ?? present)!.key;
+  if (isContenderKey(key, past?.lease) || isContenderKey(key, present?.lease))
+    return { kind: 'contender', key, past, present };
   if (past === undefined) return { kind: 'added', key, past, present };
   if (present === undefined)
     return { kind: (await hasExpired(options, past)) ? 'ended' : 'missing', key, past, present };

@@ -51,13 +51,14 @@ export interface PrefixRestoreResult {
 
 /** Summarizes the changes since the restore point without writing anything. */
 export async function prefixDifference(options: PrefixRestoreOptions): Promise<PrefixDifference> {
-  const counts = { missing: 0, changed: 0, added: 0, ended: 0, outlived: 0, same: 0 };
+  const counts = { missing: 0, changed: 0, added: 0, ended: 0, outlived: 0, contender: 0, same: 0 };
   const examples: Record<ChangeKind, Uint8Array[]> = {
     missing: [],
     changed: [],
     added: [],
     ended: [],
     outlived: [],
+    contender: [],
     same: [],
   };
   for await (const { kind, key } of findChanges(options)) {

@@ -25,3 +25,38 @@ export async function storeClockOffsetMs(globals: GlobalOptions, timeFlag?: stri
     `cannot map ${timeFlag} to a revision: ${offsetText(offsetMs, "this machine's clock")}; correct the wrong clock, or use --revision`,
   );
 }
+
+/** The revision of a store before its first write. */
+const EMPTY_REVISION = 1;
+
+/**
+ * Rejects a time at which the store had no writes yet: it is probably a typo, and undoing to it deletes all.
+ * @param key A key that the user may read.
+ * @throws KvError INVALID_ARGUMENT, with the time at which the history begins
+ */
+export function assertWithinHistory(
+  globals: GlobalOptions,
+  key: Uint8Array,
+  timeMs: number,
+  nowMs: number,
+): Promise<void> {
+  return withAdmin(globals, async (admin) => {
+    const hasBegun = async (atMs: number): Promise<boolean> =>
+      (await admin.revisionAt(key, atMs)) > EMPTY_REVISION;
+    if (await hasBegun(timeMs)) return;
+    const problem = `cannot go back to ${new Date(timeMs).toISOString()}`;
+    let [before, after] = [timeMs, Math.ceil(nowMs)];
+    if (!(await hasBegun(after)))
+      throw new KvError('INVALID_ARGUMENT', `${problem}: the store has no writes`);
+    // Nodes do not report the time, but bisection finds it in about 40 reads.
+    while (after - before > 1) {
+      const middle = Math.floor((before + after) / 2);
+      if (await hasBegun(middle)) after = middle;
+      else before = middle;
+    }
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `${problem}: the store's history begins at ${new Date(after).toISOString()}; name a later time, or use --revision`,
+    );
+  });
+}

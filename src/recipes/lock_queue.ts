@@ -58,8 +58,18 @@ function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
 
 /** Returns whether the key names its own lease. Clients of etcd spell the id in several ways. */
 export function isQueueEntry({ start }: LockQueue, { key, lease }: StoredRecord): boolean {
+  return namesLease(key.subarray(start.length), lease);
+}
+
+/** Returns whether the key is an entry of any queue. */
+export function isContenderKey(key: Uint8Array, lease = 0n): boolean {
+  const slash = lease === 0n ? -1 : key.lastIndexOf(SLASH);
+  return slash >= 0 && namesLease(key.subarray(slash + 1), lease);
+}
+
+function namesLease(suffix: Uint8Array, lease: bigint): boolean {
   if (lease === 0n) return false;
-  const name = Buffer.from(key.subarray(start.length)).toString('latin1').toLowerCase().replace(/^0+/, '');
+  const name = Buffer.from(suffix).toString('latin1').toLowerCase().replace(/^0+/, '');
   return [lease, BigInt.asUintN(64, lease)].some((id) => name === id.toString(16) || name === id.toString());
 }
 

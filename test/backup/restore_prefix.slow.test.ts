@@ -77,7 +77,15 @@ test('missing keys come back; what was written since stays unless told otherwise
   withStore(async (store) => {
     const revision = await simulateAccidentalDelete(store);
     const { counts, examples } = await prefixDifference(optionsFor(store, revision));
-    assert.equal(counts, { missing: 249, changed: 1, added: 1, ended: 0, outlived: 0, same: 0 });
+    assert.equal(counts, {
+      missing: 249,
+      changed: 1,
+      added: 1,
+      ended: 0,
+      outlived: 0,
+      contender: 0,
+      same: 0,
+    });
     assert.equal(examples.changed.map(text), ['app/1']);
     assert.equal(Object.keys(await contentOf(store)).length, 4, 'nothing was written');
 
@@ -91,7 +99,7 @@ test('missing keys come back; what was written since stays unless told otherwise
     assert.is((await restorePrefix(optionsFor(store, revision, { mode: 'replace' }))).restored, 1);
     assert.equal((await restorePrefix(optionsFor(store, revision, { mode: 'exact' }))).deleted, 1);
     const { counts: left } = await prefixDifference(optionsFor(store, revision));
-    assert.equal(left, { missing: 0, changed: 0, added: 0, ended: 0, outlived: 0, same: 250 });
+    assert.equal(left, { missing: 0, changed: 0, added: 0, ended: 0, outlived: 0, contender: 0, same: 250 });
     assert.is((await contentOf(store))['apple'], 'changed outside');
   }));
 
@@ -188,6 +196,25 @@ test('deletes a rewritten key whose old lease has ended only in exact mode', () 
     assert.is(text(await store.get('app/lock')), 'for ever');
     assert.is((await restorePrefix(optionsFor(store, revision, { mode: 'exact' }))).deleted, 1);
     assert.is(await store.get('app/lock'), undefined);
+  }));
+
+test('neither restores nor deletes the keys of lock and election contenders', () =>
+  withStore(async (store) => {
+    const { id } = await store.leases.grant({ ttlMs: 60_000 });
+    const own = id.toString(16);
+    for (const key of [`app/released/${own}`, `app/election/${own}`, 'app/plain/1f'])
+      await store.put(key, 'old', { lease: id });
+    const { revision } = await store.put(`app/unleased/${own}`, 'old');
+    await store.deleteRange({ prefix: 'app/' });
+    for (const key of [`app/held/${own}`, `app/election/${own}`]) await store.put(key, 'new', { lease: id });
+    await restorePrefix(optionsFor(store, revision, { mode: 'exact' }));
+    assert.equal(await contentOf(store), {
+      [`app/election/${own}`]: 'new',
+      [`app/held/${own}`]: 'new',
+      'app/plain/1f': 'old',
+      [`app/unleased/${own}`]: 'old',
+    });
+    assert.is((await prefixDifference(optionsFor(store, revision))).counts.contender, 3);
   }));
 
 test.run();

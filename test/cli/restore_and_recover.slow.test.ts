@@ -153,6 +153,29 @@ test('warns when keys come from the archive of another cluster, but not from tha
   }
 });
 
+test('refuses an undo to a time before the first write, and says when no key has the prefix', async () => {
+  const server = await startOn(`${data}/young`);
+  const store = await connect({ endpoints: [server.clientAddress] });
+  const undo = (prefix: string, at: string): Promise<string> =>
+    run(
+      ...['--endpoints', server.clientAddress, 'restore', '--into-cluster'],
+      ...['--prefix', prefix, '--at', at, '--exact', '--yes'],
+    );
+  try {
+    assert.match((await failureOf(undo('', '2020-01-01T00:00Z'))).message, 'has no writes');
+    await store.put('app/a', '1');
+    const { message } = await failureOf(undo('', '2020-01-01T00:00Z'));
+    const [, began = ''] = /history begins at (\S+Z)/.exec(message) ?? [];
+    const justBefore = new Date(Date.parse(began) - 1).toISOString();
+    assert.is((await failureOf(undo('', justBefore))).code, 'INVALID_ARGUMENT');
+    assert.match(await undo('', began), /^1 +unchanged$/m);
+    assert.match(await undo('ap/', began), /^no key has the prefix "ap\/"/);
+  } finally {
+    await store.close();
+    await server.stop();
+  }
+});
+
 test('options that do not go together are refused with what is missing', async () => {
   const refused: readonly (readonly [string, string])[] = [
     ['restore', 'restore what?'],

@@ -294,6 +294,7 @@ export const LAYERS: readonly Layer[] = [
       // Defines the state in a snapshot's header.
       'src/node/node_state.ts',
       'src/client/',
+      'src/recipes/lock_queue.ts',
     ],
     mayImportTypes: ['src/observability/'],
     packages: ['aws4fetch', 'zod'],

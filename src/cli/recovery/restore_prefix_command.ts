@@ -12,7 +12,7 @@ import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { ReplayTarget } from '../../node/offline/replay.ts';
 import { sharesPast } from '../../wire/messages/lineage.ts';
 import { type GlobalOptions, withAdmin, withStore } from '../endpoints.ts';
-import { storeClockOffsetMs } from '../store_time.ts';
+import { assertWithinHistory, storeClockOffsetMs } from '../store_time.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
 import { displayKey, note, parseKeyArgument, print, printJson, table } from '../terminal/output.ts';
 import { type ConfigFlag, offlineConfig } from './offline_config.ts';
@@ -42,12 +42,14 @@ export async function restorePrefixCommand(
   const isJson = globals.json === true;
   const offsetMs = await storeClockOffsetMs(globals, moment.timeMs === undefined ? undefined : '--at');
   const clock = { wallMs: (): number => Date.now() + offsetMs };
+  if (moment.timeMs !== undefined && flags.from === undefined)
+    await assertWithinHistory(globals, Buffer.from(prefix), moment.timeMs, clock.wallMs());
   await withStore(globals, async (store) => {
     const past = await openPastKeys(store, prefix, flags, moment, globals);
     try {
       const options = { store, prefix, mode, clock, past: () => past.read() };
       const difference = await prefixDifference(options);
-      if (!isJson) print(differenceTable(difference, mode));
+      if (!isJson) print(differenceTable(difference, mode, flags.prefix ?? ''));
       const count = countWrites(difference, mode);
       if (flags.dryRun === true || count === 0) {
         if (isJson) printJson(asJson(difference));
@@ -134,7 +136,7 @@ function countWrites({ counts }: PrefixDifference, mode: RestoreMode): number {
 }
 
 /** Formats the changes since the restore point, with the planned action for each kind. */
-function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode): string {
+function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode, prefix: string): string {
   const deletion = mode === 'exact' ? 'are deleted' : 'stay; --exact deletes them';
   const labels: Readonly<Record<ChangeKind, readonly [string, string]>> = {
     missing: ['deleted since', 'come back'],
@@ -145,9 +147,11 @@ function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMo
     added: ['new since', deletion],
     outlived: ['rewritten since, and would have expired', deletion],
     ended: ['deleted since', 'do not come back: their lease is gone, or their time is over'],
+    contender: ['entries of locks and elections', 'are neither restored nor deleted'],
     same: ['unchanged', ''],
   };
   const kinds = (Object.keys(labels) as ChangeKind[]).filter((kind) => counts[kind] > 0);
+  if (kinds.length === 0) return `no key has the prefix ${JSON.stringify(prefix)}, then or now`;
   const rows = kinds.map((kind) => {
     const exampleKeys = kind === 'same' ? [] : examples[kind].map(displayKey);
     const more = exampleKeys.length > 0 && counts[kind] > exampleKeys.length ? ', ...' : '';

@@ -4,7 +4,9 @@
  */
 
 import { KvError } from '../../errors.ts';
+import { storedKey } from '../../kv/model/keyspace.ts';
 import type { Ports } from '../../ports.ts';
+import { keyAfter } from '../../record.ts';
 import type { MemberAddresses } from '../../service/service.ts';
 import type { Dial } from '../../streams/byte_stream.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -26,6 +28,7 @@ import type { StoreMaintenance } from '../types/maintenance_types.ts';
 import { ClusterClient } from './cluster_client.ts';
 import { ClusterMaintenance } from './cluster_maintenance.ts';
 import { plainCall } from './plain_call.ts';
+import { TcpChannel } from './tcp_channel.ts';
 
 export interface AdminOptions {
   readonly endpoints: readonly string[];
@@ -80,6 +83,17 @@ export class AdminClient implements AsyncDisposable {
       lineage: reader.remaining > 0 ? readLineage(reader) : EMPTY_LINEAGE,
     });
     return this.cluster.call(plainCall({ opcode: OPCODE.MEMBERS, read }), options);
+  }
+
+  /**
+   * Returns the revision that a read at a time would show. Needs the right to read `key`.
+   * @internal
+   */
+  async revisionAt(key: Uint8Array, atTimeMs: number): Promise<number> {
+    const start = storedKey(key);
+    const page = { start, end: keyAfter(start), reverse: false, keysOnly: true, limit: 1, maxBytes: 1 };
+    const read = { level: 'linearizable', minRevision: 0, revision: 0, atTimeMs } as const;
+    return (await new TcpChannel(this.cluster).scan({ ...page, ...read }, {})).revision;
   }
 
   /** Adds a node as a learner and returns its assigned id. */
