@@ -37,3 +37,6 @@ export interface ObjectRange {
   readonly offset: number;
   readonly length: number;
 }
+
+/** The details of a target's errors, which tell them from a node's errors with the same code. */
+export const OF_TARGET = { source: 'archive' } as const;

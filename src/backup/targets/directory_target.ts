@@ -13,7 +13,12 @@ import { dirname, join } from 'node:path';
 import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import { damagedObject, LEASES } from '../archive/archive_format.ts';
-import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
+import {
+  type ArchiveObject,
+  type ArchiveTarget,
+  type ObjectRange,
+  OF_TARGET,
+} from '../archive/archive_target.ts';
 
 /** The staging directory where objects are written before they are moved into place. */
 const STAGING_DIR = 'unfinished';
@@ -164,11 +169,12 @@ export class DirectoryTarget implements ArchiveTarget {
     } catch (cause) {
       if (cause instanceof KvError) throw cause;
       const found = codeOf(cause);
+      const options = { cause, details: OF_TARGET };
       if (found === 'ENOENT') {
         const message = `${this.#path} is not there, or was not made by kvorum backup start: is its disk mounted?`;
-        throw new KvError('UNAVAILABLE', message, { cause });
+        throw new KvError('UNAVAILABLE', message, options);
       }
-      throw new KvError(CODE_BY_ERRNO[found] ?? 'UNAVAILABLE', `${path}: ${messageOf(cause)}`, { cause });
+      throw new KvError(CODE_BY_ERRNO[found] ?? 'UNAVAILABLE', `${path}: ${messageOf(cause)}`, options);
     }
   }
 }

@@ -1,6 +1,7 @@
 /** Parses the XML of S3 listing and error responses. */
 import { KvError } from '../../errors.ts';
 import type { ArchiveObject } from '../archive/archive_target.ts';
+import { OF_TARGET } from '../archive/archive_target.ts';
 
 export interface ListedPage {
   readonly objects: readonly ArchiveObject[];
@@ -47,11 +48,12 @@ export function s3Error(what: string, status: number, xml: string, region: strin
   const code = elementText(xml, 'Code') ?? '';
   const summary = `${status}${code === '' ? '' : ` ${code}`}${elementText(xml, 'Message') === undefined ? '' : `: ${elementText(xml, 'Message')}`}`;
   const message = `${what}: the object store answered ${summary}`;
+  const options = { details: OF_TARGET };
   if (code === 'NoSuchBucket') return new KvError('NOT_FOUND', `${message}; make the bucket first`);
-  if (code === 'QuotaExceeded' || status === 507) return new KvError('NO_SPACE', message);
+  if (code === 'QuotaExceeded' || status === 507) return new KvError('NO_SPACE', message, options);
   if (status === 301 || status === 307 || code === 'AuthorizationHeaderMalformed')
-    return new KvError('CONFIG_INVALID', `${message}; is the region ${region} right (AWS_REGION)?`);
-  if (status === 401 || status === 403) return new KvError('PERMISSION_DENIED', message);
-  if (status === 429 || status >= 500) return new KvError('UNAVAILABLE', message);
+    return new KvError('CONFIG_INVALID', `${message}; is the region ${region} right (AWS_REGION)?`, options);
+  if (status === 401 || status === 403) return new KvError('PERMISSION_DENIED', message, options);
+  if (status === 429 || status >= 500) return new KvError('UNAVAILABLE', message, options);
   return new KvError('INVALID_ARGUMENT', message);
 }

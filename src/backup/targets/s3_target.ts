@@ -11,6 +11,7 @@ import { AwsV4Signer } from 'aws4fetch';
 import { isError, KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
+import { OF_TARGET } from '../archive/archive_target.ts';
 import type { Environment } from './credential_types.ts';
 import { CredentialSource, endpointOf, regionOf } from './s3_credentials.ts';
 import { parseListing, s3Error } from './s3_responses.ts';
@@ -150,7 +151,10 @@ export class S3Target implements ArchiveTarget {
       } catch (error) {
         if (this.#closing.signal.aborted) throw new KvError('CANCELLED', `${this.displayName} is closed`);
         if (error instanceof KvError) throw error;
-        problem = new KvError('UNAVAILABLE', `${what}: ${reasonOf(error)}`, { cause: error });
+        problem = new KvError('UNAVAILABLE', `${what}: ${reasonOf(error)}`, {
+          cause: error,
+          details: OF_TARGET,
+        });
       }
       if (problem.code !== 'UNAVAILABLE' || attempt === MAX_ATTEMPTS) throw problem;
       const pauseMs = Math.min(MAX_BACKOFF_MS, BASE_BACKOFF_MS * 2 ** attempt);

@@ -8,6 +8,7 @@ import { readFileSync } from 'node:fs';
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { OF_TARGET } from '../archive/archive_target.ts';
 import { type Environment, envValue, makeCredentials, type S3Credentials } from './credential_types.ts';
 import { elementText } from './s3_responses.ts';
 
@@ -82,6 +83,8 @@ async function fetchCredentials(source: string, request: () => Promise<unknown>)
     };
   } catch (cause) {
     const why = cause instanceof z.ZodError ? 'the answer holds none' : messageOf(cause);
-    throw new KvError('UNAVAILABLE', `no credentials for the object store from ${source}: ${why}`);
+    throw new KvError('UNAVAILABLE', `no credentials for the object store from ${source}: ${why}`, {
+      details: OF_TARGET,
+    });
   }
 }

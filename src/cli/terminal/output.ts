@@ -10,7 +10,7 @@
 
 import { isError, KvError } from '../../errors.ts';
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
-import { ERROR_GUIDE } from './error_guide.ts';
+import { adviceFor } from './error_guide.ts';
 
 /** Every command that removes something accepts all of these aliases. */
 const DELETE_VERBS = ['del', 'rm', 'delete', 'remove'];
@@ -110,9 +110,6 @@ export function fail(error: unknown, json: boolean): void {
   }
   note(`kvorum: ${message} [${code}]`);
   if (maybeApplied) note('The write may have taken effect all the same: read the key before you repeat it.');
-  const advice = message.startsWith('cannot listen on') ? LISTEN_ADVICE : ERROR_GUIDE[code].help;
+  const advice = adviceFor(error);
   if (advice !== undefined) note(advice);
 }
-
-const LISTEN_ADVICE =
-  'If another process (a node that still runs?) has that address, stop it; or choose others: `kvorum serve` takes --listen and --peer-listen, `kvorum local` takes --base-port.';
