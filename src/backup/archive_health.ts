@@ -3,7 +3,7 @@ import { formatDuration } from '../foundation/durations.ts';
 import { leaseName } from './archive/archive_format.ts';
 import type { ArchiveStatus } from './archive/archive_lease.ts';
 import type { Coverage } from './archive/coverage.ts';
-import { describeGeneration, historiesOf } from './archive/histories.ts';
+import { describeGeneration, historiesOf, noSnapshotText } from './archive/histories.ts';
 
 export interface ArchiveHealth {
   /** All writes up to this time on the store's clock are archived. 0 if nothing is archived. */
@@ -39,9 +39,16 @@ export function healthOf(
     );
   if (newest !== undefined && nowMs - upToMs > maxLagMs)
     problems.push(`the archive is ${formatDuration(roundToSeconds(nowMs - upToMs))} behind`);
-  if (newest !== undefined && current?.name !== newest.generation.name)
-    problems.push('the newest generation has no snapshot yet');
-  else if (newest !== undefined && newest.to.index < current!.end.index)
+  for (const one of newest === undefined ? [] : generations) {
+    if (one.isPruned || one.ranges.length > 0) continue;
+    const isStarting = one.name === progress?.generation && !progress.snapshotIndex && !status?.released;
+    problems.push(
+      isStarting
+        ? 'the newest generation has no snapshot yet'
+        : `generation ${one.number} has ${noSnapshotText(one, generations)}`,
+    );
+  }
+  if (newest !== undefined && current?.name === newest.generation.name && newest.to.index < current.end.index)
     problems.push(
       `the log after revision ${newest.to.revision} is missing or damaged: the newest state can't be restored`,
     );

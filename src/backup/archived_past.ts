@@ -79,7 +79,7 @@ export async function readArchivedPast<T>(
       const { sizeBytes } = await reader.parts(plan.snapshot);
       const snapshot = { sizeBytes, chunks: reader.snapshot(plan.snapshot) };
       const result = await build({ snapshot, entries: entries(plan), moment, knownRevision, parent });
-      const skips = [...skipped.values()].map((problem) => `restored without an unusable object: ${problem}`);
+      const skips = [...skipped.values()].map((problem) => `skipped an unusable object: ${problem}`);
       return { result, generation, notes: [...skips, ...notes] };
     } catch (error) {
       if (!isDamage(error)) throw error;

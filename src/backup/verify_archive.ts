@@ -13,6 +13,7 @@ import {
 } from './archive/archive_format.ts';
 import type { ArchiveReader } from './archive/archive_reader.ts';
 import type { RestorableRange } from './archive/coverage.ts';
+import { noSnapshotText } from './archive/histories.ts';
 import { checkSnapshot } from './archive/snapshot_check.ts';
 
 export interface CheckResult {
@@ -41,11 +42,14 @@ export async function* verifyArchive(
   }
   for (const { generation, after, before } of newestOnly ? [] : gaps)
     yield missingLog(generation.name, after.index, before.index);
-  for (const { name, ranges, end, isPruned } of newestOnly ? generations.slice(-1) : generations) {
+  for (const generation of newestOnly ? generations.slice(-1) : generations) {
+    const { name, ranges, end, isPruned } = generation;
     const index = ranges.at(-1)?.to.index;
     if (index !== undefined && index < end.index) yield missingLog(name, index, end.index);
-    if (index === undefined && !isPruned)
-      yield { name: snapshotFolder(name), count: 0, problem: `${snapshotFolder(name)}: no usable snapshot` };
+    if (index === undefined && !isPruned) {
+      const folder = snapshotFolder(name);
+      yield { name: folder, count: 0, problem: `${folder}: ${noSnapshotText(generation, generations)}` };
+    }
   }
 }
 

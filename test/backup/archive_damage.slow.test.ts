@@ -87,10 +87,7 @@ test('a restore says which damaged snapshot it has replaced by an older one', ()
     const part = namesOf(target, /\.part$/).at(-1)!;
     inflict(target, part, 'damaged');
     const { keys, notes } = await restoreKeys(target);
-    assert.equal(
-      [keys, notes],
-      [KEYS, [`restored without an unusable object: ${part}: the checksum is wrong`]],
-    );
+    assert.equal([keys, notes], [KEYS, [`skipped an unusable object: ${part}: the checksum is wrong`]]);
   }));
 
 for (const when of ['runs', 'is stopped'])

@@ -112,7 +112,7 @@ for (const hidesLineage of [false, true]) {
     if (hidesLineage) return;
     const { keys, notes } = await restoreKeys(target);
     assert.equal(keys, ['b1', 'b2', 'base']);
-    assert.match(notes.join('\n'), /^restored from generation 2 .*\ngeneration 1 .* lacks.*--generation 1$/);
+    assert.match(notes.join('\n'), /^using generation 2 .*\ngeneration 1 .* lacks.*--generation 1$/);
   });
 
   test(`continues an archive without records when a node ${nodes} has only restarted`, async () => {
@@ -227,6 +227,57 @@ test('retention keeps the last state of a generation unless a later one continue
     ['a1', 'b1', 'c1', 'c2'],
     'the pruned generation still links the others',
   );
+});
+
+function deleteObjects(target: MemoryTarget, pattern: RegExp): void {
+  for (const name of [...target.objects.keys()]) if (pattern.test(name)) target.objects.delete(name);
+}
+
+for (const isContinued of [false, true])
+  test(`reports an older generation that lost its only snapshot when the next is ${isContinued ? 'restored from it' : 'unrelated'}`, async () => {
+    const target = new MemoryTarget();
+    const first = await start();
+    await put(first.lab, ['a1']);
+    await archiveOnce(target, first);
+    await archiveOnce(target, await start(isContinued ? (await restoreNode(target, {})).disk : undefined));
+    deleteObjects(target, /^generations\/00000001-.*\.(snapshot|log)$/);
+    for (const problems of [await problemsOf(target), await statusProblems(target)])
+      assert.match(
+        problems.join(),
+        /no usable snapshot.* generations\/00000001-\w+\/ and parts\/[\w-]+\/(,|$)/,
+      );
+    deleteObjects(target, /\/00000001-/);
+    assert.equal(await problemsOf(target), []);
+  });
+
+test('names a way that works to drop the newest generation when only the lease is left of it', async () => {
+  const target = new MemoryTarget();
+  const source = await start();
+  await archiveOnce(target, source, ['a1']);
+  await archiveOnce(target, await start(), ['other']);
+  deleteObjects(target, /\/00000002-/);
+  const { message } = await failureOf(restoreKeys(target));
+  for (const report of [message, (await problemsOf(target)).join(), (await statusProblems(target)).join()])
+    assert.match(report, /no usable snapshot.*stop the archivers.* leases\//);
+  deleteObjects(target, /^leases\//);
+  assert.equal([await keysOf(target), await problemsOf(target)], [['a1'], []]);
+  await archiveOnce(target, source, ['a2']);
+  assert.equal([await keysOf(target), await problemsOf(target)], [['a1', 'a2'], []]);
+});
+
+test('lists the generations by history when it refuses to choose', async () => {
+  const target = new MemoryTarget();
+  await archiveOnce(target, await start(), ['a1']);
+  await archiveOnce(target, await start(), ['other']);
+  await archiveOnce(target, await start((await restoreNode(target, { generation: '1' })).disk));
+  const { message } = await failureOf(restoreKeys(target));
+  assert.equal(message.match(/(?<=^ *)(history|generation) \w/gm), [
+    'history A',
+    'generation 2',
+    'history B',
+    'generation 1',
+    'generation 3',
+  ]);
 });
 
 test('a standby archiver fails visibly when the lease holder archives another cluster', async () => {

@@ -58,7 +58,7 @@ export interface ArchivedGeneration extends Generation {
   readonly ranges: readonly RestorableRange[];
   /** All usable segments, sorted by `first`. */
   readonly segments: readonly LogSegment[];
-  /** True if only the record is left of a generation that has ended. */
+  /** True if only the record is left of a generation that has ended, and retention explains that. */
   readonly isPruned: boolean;
 }
 
@@ -100,9 +100,10 @@ export function coverageOf(objects: readonly ArchiveObject[], evidence: Evidence
     folders.get(folder)!.push(object);
     if (names.has(damageMarkerName(object))) damaged.add(object.name);
   }
-  const generations: ArchivedGeneration[] = [];
+  const found: ArchivedGeneration[] = [];
   for (const name of [...folders.keys()].sort())
-    generations.push(examine(parseGeneration(name)!, folders.get(name)!, damaged, evidence, generations));
+    found.push(examine(parseGeneration(name)!, folders.get(name)!, damaged, evidence, found));
+  const generations = found.map((one) => ({ ...one, isPruned: one.isPruned && mayBeEmpty(one, found) }));
   const gaps = generations.flatMap(({ ranges }) =>
     ranges.slice(1).map(({ generation, snapshots }, at) => ({
       generation,
@@ -111,6 +112,27 @@ export function coverageOf(objects: readonly ArchiveObject[], evidence: Evidence
     })),
   );
   return { stretches: generations.flatMap(({ ranges }) => ranges), gaps, generations, damaged: [...damaged] };
+}
+
+/** Returns whether `later` was restored or recovered from the last state of `generation`. */
+export function continues(later: ArchivedGeneration, generation: ArchivedGeneration): boolean {
+  const { index = -1, revision = -1 } = later.lineage.parent ?? {};
+  const { end, lineage } = generation;
+  const isLastTerm = later.lineage.parent?.mark === lineage.terms.at(-1)?.mark;
+  return hasMarkedParent(later, generation) && isLastTerm && index >= end.index && revision >= end.revision;
+}
+
+export function hasMarkedParent(child: ArchivedGeneration, { lineage }: ArchivedGeneration): boolean {
+  return lineage.terms.some(({ mark }) => mark !== '' && mark === child.lineage.parent?.mark);
+}
+
+/** Retention empties a generation only if a later one continues it and has two snapshots (retention.ts). */
+function mayBeEmpty(generation: ArchivedGeneration, all: readonly ArchivedGeneration[]): boolean {
+  const replaces = (later: ArchivedGeneration): boolean =>
+    later.number > generation.number &&
+    continues(later, generation) &&
+    (later.isPruned || later.ranges.flatMap(({ snapshots }) => snapshots).length > 1);
+  return generation.end.revision === 0 || all.some(replaces);
 }
 
 function examine(

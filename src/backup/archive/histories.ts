@@ -5,7 +5,8 @@
  * recovered from the other. An equal cluster id is no evidence, because it can follow from flags.
  */
 import { sharesPast } from '../../wire/messages/lineage.ts';
-import type { ArchivedGeneration, Coverage } from './coverage.ts';
+import { GENERATIONS, LEASES, partsFolder } from './archive_format.ts';
+import { type ArchivedGeneration, type Coverage, hasMarkedParent } from './coverage.ts';
 
 /** Groups the generations that hold data by relation. Both the groups and their members are oldest first. */
 export function historiesOf({ generations }: Coverage): ArchivedGeneration[][] {
@@ -26,23 +27,21 @@ export function historiesOf({ generations }: Coverage): ArchivedGeneration[][] {
   return groups.map((group) => group.filter(({ isPruned }) => !isPruned)).filter(({ length }) => length > 0);
 }
 
-/** Returns whether `later` was restored or recovered from the last state of `generation`. */
-export function continues(later: ArchivedGeneration, generation: ArchivedGeneration): boolean {
-  const { index = -1, revision = -1 } = later.lineage.parent ?? {};
-  const { end, lineage } = generation;
-  const isLastTerm = later.lineage.parent?.mark === lineage.terms.at(-1)?.mark;
-  return hasMarkedParent(later, generation) && isLastTerm && index >= end.index && revision >= end.revision;
-}
-
-function hasMarkedParent(child: ArchivedGeneration, { lineage }: ArchivedGeneration): boolean {
-  return lineage.terms.some(({ mark }) => mark !== '' && mark === child.lineage.parent?.mark);
-}
-
 function descendsFrom(child: ArchivedGeneration, generation: ArchivedGeneration): boolean {
   const { parent } = child.lineage;
   if (parent?.mark !== '') return hasMarkedParent(child, generation);
   const mark = generation.lineage.terms.find(({ term }) => term === parent.term)?.mark ?? '';
   return mark === '' && parent.clusterId === generation.clusterId && parent.index <= generation.end.index;
+}
+
+/** Says that a generation cannot be restored, and how to drop it. The lease names the newest one too. */
+export function noSnapshotText(generation: ArchivedGeneration, all: readonly ArchivedGeneration[]): string {
+  const [objects, parts] = [`${GENERATIONS}${generation.name}/`, partsFolder(generation.name)];
+  const remedy =
+    generation === all.at(-1)
+      ? `stop the archivers and delete ${objects}, ${parts} and ${LEASES}`
+      : `delete ${objects} and ${parts}`;
+  return `no usable snapshot; if the generation is not needed, ${remedy}`;
 }
 
 export function describeGeneration({ number, clusterId, beganMs, end }: ArchivedGeneration): string {

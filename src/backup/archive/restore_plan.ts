@@ -14,10 +14,11 @@ import {
   type ArchivePoint,
   type Coverage,
   contiguousSegments,
+  continues,
   pointOf,
   type RestorableRange,
 } from './coverage.ts';
-import { continues, describeGeneration, historiesOf } from './histories.ts';
+import { describeGeneration, historiesOf, noSnapshotText } from './histories.ts';
 
 /** The point to restore to. Set either `timeMs` or `revision`, or neither for the latest state. */
 export interface RestorePoint {
@@ -100,9 +101,13 @@ function candidatesOf(
   wanted: string | undefined,
 ): readonly ArchivedGeneration[] {
   if (wanted === undefined) {
-    const { length } = historiesOf(coverage);
-    if (length === 1) return all;
-    const message = `the archive holds ${length} unrelated histories; choose one:${choicesOf(all)}`;
+    const histories = historiesOf(coverage);
+    if (histories.length === 1) return all;
+    // Letters, because a number would be taken for that of a generation.
+    const lists = histories.map(
+      (history, at) => `\nhistory ${(at + 10).toString(36).toUpperCase()}:${choicesOf(all, history)}`,
+    );
+    const message = `the archive holds ${histories.length} unrelated histories; choose a generation:${lists.join('')}`;
     throw new KvError('INVALID_ARGUMENT', message);
   }
   const found = all.filter(
@@ -119,8 +124,13 @@ function flagOf({ name, number }: ArchivedGeneration, all: readonly ArchivedGene
   return `--generation ${all.some((other) => other.number === number && other.name !== name) ? name : number}`;
 }
 
-const choicesOf = (all: readonly ArchivedGeneration[]): string =>
-  all.map((one) => `\n  ${describeGeneration(one)}: add ${flagOf(one, all)}`).join('');
+const choicesOf = (all: readonly ArchivedGeneration[], listed = all): string =>
+  listed
+    .map((one) => {
+      const choice = one.ranges.length === 0 ? noSnapshotText(one, all) : `add ${flagOf(one, all)}`;
+      return `\n  ${describeGeneration(one)}: ${choice}`;
+    })
+    .join('');
 
 function notesOn(chosen: ArchivedGeneration, all: readonly ArchivedGeneration[]): string[] {
   if (all.length === 1) return [];
@@ -131,10 +141,11 @@ function notesOn(chosen: ArchivedGeneration, all: readonly ArchivedGeneration[])
     );
   const others = all.filter((one) => one !== chosen && !isContained(one));
   return [
-    `restored from ${describeGeneration(chosen)}`,
-    ...others.map(
-      (one) =>
-        `${describeGeneration(one)} may hold writes that this store lacks; to restore it, use ${flagOf(one, all)}`,
+    `using ${describeGeneration(chosen)}`,
+    ...others.map((one) =>
+      one.ranges.length === 0
+        ? `${describeGeneration(one)} may have held writes that this store lacks, but has no usable snapshot`
+        : `${describeGeneration(one)} may hold writes that this store lacks; to restore it, use ${flagOf(one, all)}`,
     ),
   ];
 }

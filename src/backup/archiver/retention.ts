@@ -19,8 +19,7 @@ import {
   parseSnapshot,
 } from '../archive/archive_format.ts';
 import type { ArchiveObject } from '../archive/archive_target.ts';
-import { type ArchivedGeneration, type Coverage, coverageOf } from '../archive/coverage.ts';
-import { continues } from '../archive/histories.ts';
+import { type ArchivedGeneration, type Coverage, continues, coverageOf } from '../archive/coverage.ts';
 import { READER_MARK_TTL_MS } from '../archive/reading_mark.ts';
 
 /** How long the inputs of a merge are kept, because a running restore may still need them. */
