@@ -49,6 +49,7 @@ export class ForkCheck {
   readonly #forked = new Set<NodeId>();
   /** For each peer without a fork, this node's applied term and leader at the last comparison. */
   readonly #compared = new Map<NodeId, string>();
+  #lastForeignDial = '';
 
   constructor(options: ForkCheckOptions) {
     this.#options = options;
@@ -81,6 +82,10 @@ export class ForkCheck {
   onForeignDial({ isOwnCluster, clusterId, from, to, remote }: ForeignDial): void {
     const { record, raft, clock, stop } = this.#options;
     const { lastId } = raft.status().configuration;
+    // A member dials again and again, so one stray hello is no evidence.
+    const previous = this.#lastForeignDial;
+    this.#lastForeignDial = `${clusterId} ${to}`;
+    if (this.#lastForeignDial !== previous) return;
     if (isOwnCluster) {
       // Only a sole voter can add members, so it knows every id.
       if (!this.#isSoleVoter || to <= lastId) return;
