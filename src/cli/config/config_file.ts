@@ -36,7 +36,8 @@ export function readConfigFile(path: string): SettingsSource {
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause });
   }
-  if (text.includes('\0')) throw configError(path, undefined, `contains NUL characters: ${SAVE_AS_UTF8}`);
+  const nulLine = text.split('\n').findIndex((line) => line.includes('\0')) + 1;
+  if (nulLine > 0) throw configError(path, nulLine, `contains NUL characters: ${SAVE_AS_UTF8}`);
   const { value, lineOf } = parseConfigText(path, text);
   if (!isObject(value)) throw configError(path, undefined, 'holds no object with settings');
   // A comment may be in any encoding, but a garbled path or name would be taken for a different one.
