@@ -2,9 +2,11 @@
  * `npm run operator` plays the careless operator (run.ts) over a range of seeds. The last line is
  * `N passed, N failed`. The exit code is 1 if a seed fails, or if many seeds leave out a fault or a success.
  */
+import { once } from 'node:events';
 import { parseArgs } from 'node:util';
+import { Worker } from 'node:worker_threads';
 import { messageOf } from '../../src/errors.ts';
-import { runOperator } from './run.ts';
+import type { OperatorRun } from './run.ts';
 import { describeFailure, Tally } from './tally.ts';
 
 const USAGE = `usage: npm run operator -- [OPTIONS]
@@ -18,6 +20,8 @@ Example: npm run operator -- --seeds 500`;
 
 /** So many seeds do everything that the operator can do. */
 const SEEDS_FOR_ALL = 50;
+/** Crashed nodes keep their WebAssembly memories, so each batch gets a thread whose end frees them. */
+const SEEDS_PER_BATCH = 25;
 
 function wholeNumber(name: string, text: string): number {
   if (!/^[1-9]\d*$/.test(text)) throw new Error(`--${name} is ${text}, allowed: a whole number from 1`);
@@ -35,14 +39,23 @@ async function main(): Promise<number> {
   });
   const [first, seeds] = [wholeNumber('seed', values.seed), wholeNumber('seeds', values.seeds)];
   const tally = new Tally();
-  let failed = 0;
-  for (let seed = first; seed < first + seeds; seed++) {
-    const run = await runOperator(seed, values);
+  let [done, failed] = [0, 0];
+  const onRun = ({ seed, run }: { seed: number; run: OperatorRun }): void => {
+    done++;
     tally.add(run);
     if (values.verbose) console.log(run.log.join('\n'));
-    if (run.failure === undefined) continue;
+    if (run.failure === undefined) return;
     failed++;
     console.log(`${describeFailure(seed, values, values.verbose ? { ...run, steps: [] } : run)}\n`);
+  };
+  while (done < seeds) {
+    const batch = Array.from({ length: Math.min(SEEDS_PER_BATCH, seeds - done) }, (_, i) => first + done + i);
+    const expected = done + batch.length;
+    const workerData = { seeds: batch, options: { ...values } };
+    const worker = new Worker(new URL('./seed_worker.js', import.meta.url), { workerData });
+    await once(worker.on('message', onRun), 'exit');
+    if (done < expected) throw new Error(`seed ${first + done} ended without a result`);
+    console.log(`${done} of ${seeds} seeds, ${failed} failed`);
   }
   for (const [what, count] of [...tally.counts].sort()) console.log(`${String(count).padStart(7)}  ${what}`);
   const missing = seeds < SEEDS_FOR_ALL ? [] : tally.missing;
