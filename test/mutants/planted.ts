@@ -115,7 +115,7 @@ const SPLIT_VOTES: FaultPlan = {
 export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'commit-old-term',
-    seed: 2,
+    seed: 6,
     what: 'A leader commits entries of an earlier term by counting replicas (Raft paper, figure 8): a later leader may replace them.',
     file: 'src/raft/leader.js',
     by: ['commit rule'],
@@ -166,7 +166,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'no-election-restriction',
-    seed: 1,
+    seed: 3,
     what: 'Votes are given without comparing logs: a leader may lack what was committed.',
     file: 'src/raft/state/raft_log_view.js',
     by: ['leader completeness'],
@@ -194,7 +194,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'append-acknowledged-before-sync',
-    seed: 3,
+    seed: 4,
     what: 'A follower acknowledges entries that are written but not synced (unless term, vote or commit index went along): a quorum that loses power loses an acknowledged write.',
     file: 'src/node/replication/ready_loop.js',
     by: ['durability'],
@@ -240,7 +240,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-without-quorum',
-    seed: 1,
+    seed: 5,
     what: 'A leader answers linearizable reads without asking whether it still leads: stale reads after a partition or a pause.',
     file: 'src/raft/leader.js',
     by: ['revision', 'linearizability', 'read level'],
@@ -254,7 +254,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-before-applied',
-    seed: 6,
+    seed: 10,
     what: 'A linearizable read is served as soon as its index is confirmed, not once this node has applied it.',
     file: 'src/node/replication/read_barrier.js',
     by: ['revision', 'linearizability', 'read level'],
@@ -286,7 +286,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'log-cut-past-flush',
-    seed: 4,
+    seed: 19,
     what: 'The log is cut up to what is applied, not to what the tree holds durably: a restart finds a gap.',
     file: 'src/node/background/housekeeping.js',
     by: ['directory after a crash', 'durability'],
@@ -417,7 +417,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'snapshot-older-than-its-index',
-    seed: 1,
+    seed: 13,
     what: 'A snapshot takes its index and state when its records have been flushed, not as of them: what was applied meanwhile is lost to whoever installs it.',
     file: 'src/node/replication/snapshots.js',
     by: ['equal state at an equal index'],
@@ -435,7 +435,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'watch-lost-when-slow',
-    seed: 1,
+    seed: 4,
     what: 'Events that come while a watcher is slow and its queue is full are dropped.',
     file: 'src/kv/watch/watch_hub.js',
     by: ['watch'],
@@ -609,7 +609,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'auth-not-checked-at-apply',
-    seed: 9,
+    seed: 10,
     what: 'Rights are looked at where a write is taken up, and not again where it is applied: one that was on its way when its right was withdrawn goes through.',
     file: 'src/kv/state_machine.js',
     by: ['rights'],
@@ -655,7 +655,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'quota-counted-twice',
-    seed: 3,
+    seed: 14,
     what: 'A count of what lies under a prefix is added whether it is still waited for or not: what two leaders have counted counts twice.',
     file: 'src/kv/quotas.js',
     by: ['quota'],
@@ -707,7 +707,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'stream-goes-on-after-a-gap',
-    seed: 3,
+    seed: 6,
     what: 'A byte stream over a message bus takes what comes after a lost message as if nothing were missing: a frame that went in pieces arrives with the bytes of others in it.',
     file: 'src/nats/bus_stream.js',
     by: ['frame order'],
@@ -736,7 +736,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     file: 'src/backup/archive/restore_plan.js',
     operatorStep: 'sharePlace',
     by: ['restore-chooses'],
-    edits: [{ find: 'if (length === 1)', replace: 'if (length >= 1)' }],
+    edits: [{ find: 'if (histories.length === 1)', replace: 'if (histories.length >= 1)' }],
   },
   {
     name: 'restore-reuses-revisions',
