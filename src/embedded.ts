@@ -18,11 +18,13 @@ import type { CallOptions, Codec, Key, Store, Value } from './client/types/store
 import { type Config, type ConfigInput, parseConfig } from './config.ts';
 import { closeOnExit, keepProcessAlive } from './embedded/close_on_exit.ts';
 import { EmbeddedChannel } from './embedded/embedded_channel.ts';
-import { isError, KvError } from './errors.ts';
+import { KvError } from './errors.ts';
 import { VERSION } from './foundation/version.ts';
 import { singleNodeIdentity } from './node/directory/founding.ts';
 import { KvorumNode } from './node/node.ts';
-import { type Logger, silentLogger } from './observability/logger.ts';
+import type { Logger } from './observability/logger.ts';
+import { processWarnings } from './observability/process_warnings.ts';
+import { withTimerBoundary } from './observability/timer_boundary.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
 import type { Ports } from './ports.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
@@ -64,14 +66,6 @@ const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
 });
 const GET_MANY_OPTIONS = callOptions('getMany');
 
-const processWarnings: Logger = {
-  ...silentLogger,
-  error(message, facts) {
-    const error = facts?.['error'];
-    process.emitWarning(isError(error) ? `${message}: ${error.message}` : message, 'KvorumWarning');
-  },
-};
-
 /** An in-process store with optional reader threads. */
 export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Uint8Array> extends Store<In, Out, K> {
   readonly readers: readonly ReaderThread[];
@@ -105,6 +99,7 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
   const { codec, strict } = options;
   const path = pathOf(options);
   const ports = unrefPorts();
+  const logger = options.logger ?? processWarnings;
   const config = parseConfig(options.config);
   const address = 'embedded:0';
   let fatalError: KvError | undefined;
@@ -114,8 +109,9 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
     path,
     config,
     ports,
+    guardedTimers: withTimerBoundary(ports, logger).timers,
     disk: options.memory ? new MemoryDisk() : new NodeDisk(),
-    logger: options.logger ?? processWarnings,
+    logger,
     version: VERSION,
     pid: process.pid,
     rssBytes: () => process.memoryUsage.rss(),

@@ -13,6 +13,7 @@ export interface TimerHandle {
   cancel(): void;
 }
 
+/** An asynchronous callback returns its promise, so that a rejection reaches timer_boundary.ts. */
 export interface Timers {
   after(delayMs: number, run: () => void): TimerHandle;
   every(intervalMs: number, run: () => void): TimerHandle;

@@ -24,6 +24,8 @@ import type { Identity } from './node/directory/identity.ts';
 import { joinedConfiguration, startAutoPromotion } from './node/directory/joining.ts';
 import { KvorumNode } from './node/node.ts';
 import type { Logger } from './observability/logger.ts';
+import { processWarnings } from './observability/process_warnings.ts';
+import { withTimerBoundary } from './observability/timer_boundary.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
 import { realPorts } from './real_ports.ts';
 import { type AuditTrail, openAuditTrail } from './server/audit_trail.ts';
@@ -56,7 +58,8 @@ import type { MemberAddRequest } from './wire/messages/messages.ts';
 export interface ServerOptions {
   readonly path: string;
   readonly config?: ConfigInput | undefined;
-  readonly logger: Logger;
+  /** Receives the log messages. By default only errors are reported, as process warnings. */
+  readonly logger?: Logger | undefined;
   /**
    * Bootstraps a multi-node cluster. Pass the same member list to every founding node, along with that node's
    * id.
@@ -84,6 +87,8 @@ export interface ServerOptions {
   readonly strict?: boolean | undefined;
 }
 
+type CheckedOptions = ServerOptions & { readonly logger: Logger };
+
 const SERVER_OPTIONS = new KnownOptions<ServerOptions>('startServer', {
   ...{ path: ANY, config: ANY, logger: ANY, founders: ANY, join: ANY, joinAs: ANY, learner: FLAG },
   ...{ etcdListenIfFree: ANY, middleware: ANY, tracer: ANY, strict: FLAG },
@@ -93,12 +98,15 @@ const FOUNDER = new KnownOptions('a founder', ['id', 'peerAddress', 'clientAddre
 const JOIN_AS = new KnownOptions('joinAs', ['tls', 'user', 'password']);
 
 /** @throws KvError INVALID_ARGUMENT */
-function checkedOptions(given: ServerOptions, extra: unknown): ServerOptions {
+function checkedOptions(given: ServerOptions, extra: unknown): CheckedOptions {
   const options = SERVER_OPTIONS.check(given, given?.strict, extra);
   const { strict } = options;
+  if (typeof options.path !== 'string')
+    throw new KvError('INVALID_ARGUMENT', 'startServer needs a directory: startServer({ path })');
   const founders = options.founders && FOUNDERS.check(options.founders, strict);
   return {
     ...options,
+    logger: options.logger ?? processWarnings,
     founders: founders && { ...founders, members: founders.members.map((one) => FOUNDER.check(one, strict)) },
     joinAs: options.joinAs && JOIN_AS.check(options.joinAs, strict),
   };
@@ -127,7 +135,7 @@ export interface Server {
  */
 export async function startServer(given: ServerOptions, extra?: never): Promise<Server> {
   const input = checkedOptions(given, extra);
-  const ports = realPorts();
+  const ports = withTimerBoundary(realPorts(), input.logger);
   const config = parseConfig(input.config);
   const addresses = await resolveListenAddresses(config.server);
   const founders = withOwnId(input.founders, addresses.peerAdvertise ?? addresses.peerListen);
@@ -157,7 +165,7 @@ export async function startServer(given: ServerOptions, extra?: never): Promise<
 
 async function startNodeAndDoors(
   base: NetworkOptions,
-  options: ServerOptions,
+  options: CheckedOptions,
   guards: ServerSecurity,
   probes: Probes,
 ): Promise<Server> {
@@ -172,7 +180,8 @@ async function startNodeAndDoors(
     // Resolve the path now, because the application may change its working directory.
     path: resolve(options.path),
     config,
-    ports,
+    ports: realPorts(),
+    guardedTimers: ports.timers,
     disk: new NodeDisk(),
     logger: options.logger,
     version: VERSION,
@@ -263,7 +272,7 @@ async function startNodeAndDoors(
   };
 }
 
-async function createIdentity(options: ServerOptions, base: NetworkOptions): Promise<Identity> {
+async function createIdentity(options: CheckedOptions, base: NetworkOptions): Promise<Identity> {
   const { join, joinAs, learner, founders, logger } = options;
   const { config, addresses, bus, ports } = base;
   const { tree } = config.storage;
@@ -319,7 +328,7 @@ function ownAddressesOf(
 function makeTransport(
   identity: Identity,
   base: NetworkOptions,
-  { founders, logger }: ServerOptions,
+  { founders, logger }: CheckedOptions,
 ): StreamTransport {
   const { config, ports } = base;
   // The list supplies the current addresses in case all members have moved at once.

@@ -123,7 +123,7 @@ export class NatsBus implements Bus {
     this.#wake();
     if (connection !== undefined) {
       // An unresponsive server must not block the close.
-      const drainTimer = this.#options.ports.timers.after(DRAIN_TIMEOUT_MS, () => void connection.close());
+      const drainTimer = this.#options.ports.timers.after(DRAIN_TIMEOUT_MS, () => connection.close());
       await (this.#connected ? connection.drain() : connection.close()).catch((error: unknown) =>
         this.#report('the connection to the NATS server did not end in good order', { error }),
       );

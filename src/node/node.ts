@@ -143,7 +143,7 @@ export class KvorumNode {
       engine,
       stateMachine,
       config: config.node,
-      timers: ports.timers,
+      timers: options.guardedTimers ?? ports.timers,
       pendingInstall,
       isSingleNode,
       onFailure: fail,
@@ -225,8 +225,9 @@ export class KvorumNode {
   }
 
   async #start(): Promise<void> {
-    const { ports, config, logger } = this.#options;
-    await this.#replication.clockCheck.load();
+    const { ports, config, logger, guardedTimers = ports.timers } = this.#options;
+    const { raft, readyLoop, snapshots, clockCheck } = this.#replication;
+    await clockCheck.load();
     await this.#checks.start.begin();
     await this.#replication.transport.start({
       frame: ({ from, payload }) => {
@@ -246,38 +247,36 @@ export class KvorumNode {
         this.#checks.start.observe();
         this.#rpc.onDisconnect(peer);
         this.features.onDisconnect(peer);
-        this.#replication.raft.peerUnreachable(peer);
-        this.#replication.readyLoop.schedule();
+        readyLoop.guard(() => raft.peerUnreachable(peer));
+        readyLoop.schedule();
       },
       receiving: (peer) => {
-        this.#replication.raft.receivingFrom(peer);
-        this.#replication.readyLoop.scheduleIfNeeded();
+        readyLoop.guard(() => raft.receivingFrom(peer));
+        readyLoop.scheduleIfNeeded();
       },
-      unreachable: (peer) => this.#replication.raft.reconnectFailed(peer),
+      unreachable: (peer) => readyLoop.guard(() => raft.reconnectFailed(peer)),
     });
     if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
     const isSoleVoter = voters.length === 1 && voters[0] === this.identity.nodeId;
-    if (isSoleVoter && this.#checks.start.passed) this.#replication.raft.campaign();
+    if (isSoleVoter && this.#checks.start.passed) raft.campaign();
     const { timers } = ports;
     this.#timers.push(
       timers.every(config.raft.tickMs, () => {
         if (!this.#checks.start.passed) return;
-        if (this.#replication.readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks)
-          this.#stallCount++;
-        this.#replication.readyLoop.tick();
+        if (readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks) this.#stallCount++;
+        readyLoop.tick();
         if (this.#diskReserve.isReclaiming) this.#diskReserve.run();
         if (this.#diskReserve.isReclaiming || this.#housekeeping.isDueEarly) this.#keepHouse();
       }),
       timers.every(SWEEP_MS, () => this.#sweep()),
-      timers.every(DUTY_INTERVAL_MS, () => {
-        if (this.#replication.raft.role !== 'leader' || this.#replication.readyLoop.failed) return;
+      guardedTimers.every(DUTY_INTERVAL_MS, () => {
+        if (raft.role !== 'leader' || readyLoop.failed) return;
         this.#time.broadcast();
-        this.#duties.run(this.#replication.raft.term);
+        this.#duties.run(raft.term);
         this.#maintenanceDuties.run();
       }),
       timers.every(HOUSEKEEPING_MS, () => {
-        const { readyLoop, snapshots, clockCheck } = this.#replication;
         if (readyLoop.failed) return;
         clockCheck.run();
         this.#diskReserve.run();
@@ -289,7 +288,7 @@ export class KvorumNode {
         this.#keepHouse();
       }),
     );
-    this.#replication.readyLoop.schedule();
+    readyLoop.schedule();
   }
 
   /** Resolves when a leader is known. @throws KvError NO_LEADER on timeout */

@@ -4,7 +4,7 @@ import type { Config } from '../config.ts';
 import type { KvError } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Tracer } from '../observability/tracing/tracer.ts';
-import type { Ports } from '../ports.ts';
+import type { Ports, Timers } from '../ports.ts';
 import type { JwtTokens } from '../security/jwt/jwt_port.ts';
 import type { Passwords } from '../security/passwords.ts';
 import type { Disk } from '../storage/disk/disk.ts';
@@ -16,7 +16,10 @@ import type { MetricsSource } from './health.ts';
 export interface NodeOptions {
   readonly path: string;
   readonly config: Config;
+  /** For Raft, the applier and storage. An error in one of their timers ends the process. */
   readonly ports: Ports;
+  /** For all other work (timer_boundary.ts). Default: `ports.timers`, so that tests see every error. */
+  readonly guardedTimers?: Timers | undefined;
   readonly disk: Disk;
   readonly logger: Logger;
   readonly version: string;

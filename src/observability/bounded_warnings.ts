@@ -14,13 +14,15 @@ const PERIOD_MS = 60_000;
 export class BoundedWarnings {
   readonly #logger: Logger;
   readonly #clock: Clock;
+  readonly #level: 'warn' | 'error';
   #periodStartMs = Number.NEGATIVE_INFINITY;
   #lines = 0;
   #omitted = 0;
 
-  constructor(logger: Logger, clock: Clock) {
+  constructor(logger: Logger, clock: Clock, level: 'warn' | 'error' = 'warn') {
     this.#logger = logger;
     this.#clock = clock;
+    this.#level = level;
   }
 
   warn(message: string, facts: LogFields): void {
@@ -34,7 +36,10 @@ export class BoundedWarnings {
       return;
     }
     this.#lines++;
-    this.#logger.warn(message, this.#omitted === 0 ? facts : { ...facts, linesOmitted: this.#omitted });
+    this.#logger[this.#level](
+      message,
+      this.#omitted === 0 ? facts : { ...facts, linesOmitted: this.#omitted },
+    );
     this.#omitted = 0;
   }
 }

@@ -70,7 +70,7 @@ export async function openProbes(
     lifecycle,
     opened(node) {
       lifecycle.opened(node.service);
-      void untilCaughtUp(node, lifecycle, ports).then(() => lifecycle.started());
+      ports.timers.soon(() => untilCaughtUp(node, lifecycle, ports).finally(() => lifecycle.started()));
     },
     serve: (given) => {
       pages = given;

@@ -8,6 +8,7 @@ import { realPorts } from '../../src/real_ports.ts';
 import { decodeRequest, encodeResponse, PEER_WRITE } from '../../src/wire/peer_codec.ts';
 import type { Transport } from '../../transports/transport.ts';
 import { test } from '../suite.ts';
+import { turns } from '../waiting.ts';
 
 test('five time-outs in a row open it for a second; then one call at a time finds out', () => {
   let nowMs = 0;
@@ -85,6 +86,27 @@ test('a peer that does not answer is spared further calls until it answers, or i
   assert.is(decodeRequest(sent.at(-1) as Uint8Array).operation, PEER_WRITE);
   rpc.close();
   assert.is(await after, 'UNAVAILABLE true');
+});
+
+test('treats a peer as not tracing when its status is not JSON', async () => {
+  let request: Uint8Array = new Uint8Array(0);
+  const transport: Pick<Transport, 'send'> = {
+    send: (_peer, parts) => {
+      request = Buffer.concat(parts);
+      return true;
+    },
+  };
+  const rpc = new PeerRpc(
+    transport as Transport,
+    () => 0,
+    realPorts().random,
+    async () => request,
+  );
+  rpc.probeTracing(2);
+  const response = { id: decodeRequest(request).id, ok: true, body: Buffer.from('{') } as const;
+  rpc.onResponse(2, Buffer.concat(encodeResponse(response)));
+  await turns(2);
+  assert.not(rpc.isTracing(2));
 });
 
 test.run();

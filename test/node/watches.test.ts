@@ -19,6 +19,8 @@ class Lab {
   readonly reads: (() => void)[] = [];
   pendingInstall: Promise<void> | undefined;
   failure: unknown;
+  /** Callbacks that wait for `timers.soon`. */
+  readonly soon: (() => void)[] = [];
 
   constructor() {
     const { store } = this;
@@ -29,7 +31,7 @@ class Lab {
       timers: {
         after: () => ({ cancel: () => undefined }),
         every: () => ({ cancel: () => undefined }),
-        soon: (run) => queueMicrotask(run),
+        soon: (run) => void this.soon.push(run),
         afterIo: (run) => void setImmediate(run),
       },
       pendingInstall: () => this.pendingInstall,
@@ -119,6 +121,30 @@ test('no history is read, and none that was read is believed, while the store is
   (await lab.waitForRead())();
   await turns(50);
   assert.equal(lab.seen, [revision - 1, revision]);
+  lab.watches.close();
+});
+
+test('ends only that watch, and applies the write, when a consumer throws', () => {
+  const lab = new Lab();
+  const ends: unknown[] = [];
+  const request = { start: key('k'), end: undefined, fromRevision: 0, prevKv: false, filters: undefined };
+  lab.watches.start(request, {
+    deliver: () => {
+      throw new Error('planted in deliver');
+    },
+    end: (error) => {
+      ends.push(Object(error).code);
+      throw new Error('planted in end');
+    },
+  });
+  lab.watch(0);
+  for (const value of ['a', 'b']) lab.store.run(write(put('k', value)));
+  const { revision } = lab.store.machine;
+  assert.equal(lab.seen, [revision - 1, revision]);
+  assert.equal(ends, ['INTERNAL']);
+  assert.is(lab.watches.count, 1);
+  assert.throws(lab.soon[0]!, /planted in deliver/);
+  assert.throws(lab.soon[1]!, /planted in end/);
   lab.watches.close();
 });
 

@@ -34,8 +34,8 @@ export class Readiness {
   constructor(service: Service, ports: Ports, onChange: (ready: boolean) => void) {
     this.#service = service;
     this.#onChange = onChange;
-    this.#timer = ports.timers.every(CHECK_INTERVAL_MS, () => void this.#check());
-    void this.#check();
+    this.#timer = ports.timers.every(CHECK_INTERVAL_MS, () => this.#check());
+    ports.timers.soon(() => this.#check());
   }
 
   stop(): void {
@@ -46,8 +46,9 @@ export class Readiness {
   async #check(): Promise<void> {
     if (this.#checking) return;
     this.#checking = true;
-    const ready = await this.#canRead();
-    this.#checking = false;
+    const ready = await this.#canRead().finally(() => {
+      this.#checking = false;
+    });
     if (this.#stopped || ready === this.#ready) return;
     this.#ready = ready;
     this.#onChange(ready);

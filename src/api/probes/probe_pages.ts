@@ -5,6 +5,7 @@
  * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full disk, a repair or a
  * slow start, which a restart would only prolong.
  */
+import { messageOf } from '../../errors.ts';
 import type { Service } from '../../service/service.ts';
 import { type NodeLifecycle, START_STEPS, type StartStep } from './node_lifecycle.ts';
 import { readFailure } from './read_check.ts';
@@ -91,7 +92,7 @@ async function reportChecks(
   const results = await Promise.all(
     Object.entries(checks).map(async ([check, run]) => {
       if (isExcluded(check)) return { line: `[+]${check} excluded: ok`, ok: true };
-      const reason = await run(lifecycle);
+      const reason = await (async () => run(lifecycle))().catch(messageOf);
       return reason === undefined
         ? { line: `[+]${check} ok`, ok: true }
         : { line: `[-]${check} failed: ${reason}`, ok: false };

@@ -125,14 +125,13 @@ export class ForkCheck {
   #compareWith(peer: NodeId): void {
     const { rpc, logger } = this.#options;
     const occasion = this.#occasion;
-    askPeer(rpc, peer, { lineage: this.#claim() }, querySchema, TIMEOUT_MS).then(
-      (response) => {
+    askPeer(rpc, peer, { lineage: this.#claim() }, querySchema, TIMEOUT_MS)
+      .then((response) => {
         if (response === undefined) this.#forked.delete(peer);
         else this.#judge(response.lineage);
         if (!this.#forked.has(peer)) this.#compared.set(peer, occasion);
-      },
-      (error) => logger.debug('a peer has not sent its lineage', { peer, error }),
-    );
+      })
+      .catch((error) => logger.debug('a peer has not sent its lineage', { peer, error }));
   }
 
   #judge({ id: peer, isVoter: peerVotes, history }: Claim): void {

@@ -84,9 +84,7 @@ export class AddressReconciler {
         return;
       }
       logger.debug('the addresses on record for this node are not settled yet', { error });
-      ports.timers.after(RETRY_MS, () => {
-        if (!this.#stopped) void this.#reconcile();
-      });
+      ports.timers.after(RETRY_MS, () => (this.#stopped ? undefined : this.#reconcile()));
     }
   }
 

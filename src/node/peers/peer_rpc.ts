@@ -137,13 +137,12 @@ export class PeerRpc {
    * PEER_TRACED_WRITE.
    */
   probeTracing(peer: NodeId): void {
-    this.call(peer, PEER_STATUS, EMPTY_BODY, STATUS_TIMEOUT_MS).then(
-      (body) => {
+    this.call(peer, PEER_STATUS, EMPTY_BODY, STATUS_TIMEOUT_MS)
+      .then((body) => {
         if (tracesSchema.safeParse(decodeJson(body)).success) this.#tracingPeers.add(peer);
-      },
+      })
       // On failure, writes are forwarded to this peer without trace context.
-      () => undefined,
-    );
+      .catch(() => undefined);
   }
 
   isTracing(peer: NodeId): boolean {

@@ -174,7 +174,7 @@ export class ReadyLoop {
 
   tick(): void {
     this.#lastTickMs = this.#options.clock.monotonicMs();
-    this.#guard(this.#tickRaft);
+    this.guard(this.#tickRaft);
     this.scheduleIfNeeded();
   }
 
@@ -191,7 +191,7 @@ export class ReadyLoop {
     if (this.#mustDrop(message)) return;
     if (message.type === 'appendResponse' && !message.rejected)
       this.#options.proposals.acknowledged(from, message.index);
-    this.#guard(() => this.#raft.step(message));
+    this.guard(() => this.#raft.step(message));
     this.scheduleIfNeeded();
   }
 
@@ -236,7 +236,7 @@ export class ReadyLoop {
     this.#scheduled = false;
     if (this.#failed || this.#stopped) return;
     this.#running = true;
-    this.#guard(this.#processPending);
+    this.guard(this.#processPending);
     this.#running = false;
   };
 
@@ -311,7 +311,7 @@ export class ReadyLoop {
       () => {
         this.#appendsInFlight--;
         if (this.#failed || this.#stopped) return;
-        this.#guard(() => this.#onAppended(ready));
+        this.guard(() => this.#onAppended(ready));
         this.scheduleIfNeeded();
       },
       (error) => this.fail(error),
@@ -337,7 +337,7 @@ export class ReadyLoop {
 
   /** Called when the applied index advances. */
   onApplied(index: number): void {
-    this.#guard(() => this.#raft.applied(index));
+    this.guard(() => this.#raft.applied(index));
     this.#options.log.releaseCached(Math.min(index, this.#raft.replicatedIndex));
     this.#options.reads.onApplied(index);
     this.scheduleIfNeeded();
@@ -406,7 +406,8 @@ export class ReadyLoop {
     this.#options.onRoleChange();
   }
 
-  #guard(work: () => void): void {
+  /** Runs a call into Raft. An error fails the node, whoever the caller is. */
+  guard(work: () => void): void {
     if (this.#failed) return;
     try {
       work();

@@ -46,7 +46,7 @@ export class KeyFiles {
   private constructor(options: KeyFilesOptions, digest: string) {
     this.#options = options;
     this.#lastDigest = digest;
-    this.#timer = options.ports.timers.every(INTERVAL_MS, () => void this.#poll());
+    this.#timer = options.ports.timers.every(INTERVAL_MS, () => this.#poll());
   }
 
   close(): void {

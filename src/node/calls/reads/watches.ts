@@ -5,6 +5,8 @@
  * History is read for one watcher at a time, yielding between pages. A watcher that is catching up holds back
  * automatic compaction (`lowestNeeded`). A watcher with a stalled consumer does not, and ends with COMPACTED
  * if compaction overtakes it.
+ *
+ * Invariant: an error in a consumer ends only its watch. It never reaches the applier, which delivers events.
  */
 
 import type { NodeConfig } from '../../../config.ts';
@@ -94,9 +96,27 @@ export class Watches {
   }
 
   /** @throws KvError COMPACTED, INVALID_ARGUMENT */
-  start(request: WatchRequest, sink: WatchSink, identity?: Identity): WatchHandle {
+  start(request: WatchRequest, consumer: WatchSink, identity?: Identity): WatchHandle {
     if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
     const { start, end, fromRevision, prevKv, filters } = request;
+    const sink: WatchSink = {
+      deliver: (batch) => {
+        try {
+          return consumer.deliver(batch);
+        } catch (cause) {
+          this.#report(cause);
+          this.#hub.fail(id, new KvError('INTERNAL', 'the events could not be delivered', { cause }));
+          return false;
+        }
+      },
+      end: (error) => {
+        try {
+          consumer.end(error);
+        } catch (cause) {
+          this.#report(cause);
+        }
+      },
+    };
     const id = this.#hub.register({
       start,
       end,
@@ -153,6 +173,13 @@ export class Watches {
     const stopping = new KvError('UNAVAILABLE', 'the node is stopping: watch on from another one');
     this.#hub.endAll(reason?.(false) ?? stopping);
     this.#open.clear();
+  }
+
+  /** Hands an error to the boundary of the timers, which logs it. */
+  #report(error: unknown): void {
+    this.#options.timers.soon(() => {
+      throw error;
+    });
   }
 
   #sendProgress(): void {
