@@ -40,6 +40,8 @@ export interface Bus {
   readonly connected: boolean;
   /** The reason for the disconnect, if known. */
   readonly problem: string | undefined;
+  /** HOST:PORT of the server in use, if known. */
+  readonly server?: string | undefined;
   /** Maximum message size, including headers. */
   readonly maxPayloadBytes: number;
   /**

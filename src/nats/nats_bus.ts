@@ -65,6 +65,10 @@ export class NatsBus implements Bus {
     return this.#connected;
   }
 
+  get server(): string | undefined {
+    return this.#connection?.getServer();
+  }
+
   get problem(): string | undefined {
     return this.#problem;
   }

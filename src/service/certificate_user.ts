@@ -16,7 +16,7 @@ export function certificateUser(
   // The empty user name is reserved for the cluster itself.
   if (user === undefined || user === '') return undefined;
   try {
-    return auth.identifyCertificate(user);
+    return auth.identifyCertificate(user, caller);
   } catch (error) {
     if (!(error instanceof KvError && error.code === 'UNAUTHENTICATED')) throw error;
     return { user, generation: UNKNOWN_USER_GENERATION, expiresAtMs: 0 };

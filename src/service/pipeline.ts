@@ -38,6 +38,8 @@ export interface ServiceCall {
    * The call's first argument: a request object or an encoded command. Doors never reuse a command's buffer.
    */
   readonly request: unknown;
+  /** The call's second argument, such as the limits of a quota. It may be a password. */
+  readonly argument?: unknown;
   /** The decoded request of a `write`. Middleware must not change it. */
   readonly command?: Command | undefined;
   /** The start time of the call, on the monotonic clock. */
@@ -86,7 +88,7 @@ export function withMiddleware(service: Service, clock: Clock, middleware: reado
       authenticate: intercepted('auth.authenticate', auth.authenticate.bind(auth), thirdArg),
       renew: intercepted('auth.renew', auth.renew.bind(auth), secondArg),
       identify: intercepted('auth.identify', auth.identify.bind(auth), secondArg),
-      identifyCertificate: (commonName) => auth.identifyCertificate(commonName),
+      identifyCertificate: (commonName, caller) => auth.identifyCertificate(commonName, caller),
       change: intercepted('auth.change', auth.change.bind(auth), secondArg),
       status: intercepted('auth.status', auth.status.bind(auth), firstArg),
       user: intercepted('auth.user', auth.user.bind(auth), secondArg),
@@ -149,6 +151,7 @@ class Call implements ServiceCall {
   readonly startedMs: number;
   span: Span | undefined;
   command: Command | undefined;
+  argument: unknown;
   readonly #request: unknown;
   readonly #options: CallOptions | undefined;
 
@@ -204,6 +207,7 @@ class Pipeline {
   ): Answer {
     const intercepted = new Call(operation, args[0], optionsOf(...args), this.#clock.monotonicMs());
     intercepted.command = command;
+    intercepted.argument = args[1];
     let begunCount = 0;
     let answer: Answer;
     try {

@@ -136,7 +136,7 @@ export interface AuthService {
    * while authentication is disabled. This is a cheap lookup, which doors repeat for each request.
    * @throws KvError UNAUTHENTICATED if there is no such user
    */
-  identifyCertificate(commonName: string): Identity | undefined;
+  identifyCertificate(commonName: string, caller?: Caller): Identity | undefined;
   change(request: AuthRequest, options?: CallOptions): Promise<void>;
   status(options?: CallOptions): Promise<AuthStatus>;
   user(name: string, options?: CallOptions): Promise<UserInfo>;
