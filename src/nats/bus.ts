@@ -3,7 +3,8 @@
  * the simulator implements it in virtual time.
  *
  * Messages are ordered per sender and subject. Any message may be lost, and those sent during a disconnect
- * always are. A caller that needs a response must retry.
+ * always are. A caller that needs a response must retry. While a bus moves to another server, messages may
+ * overtake each other, and those outside queue groups may arrive twice.
  */
 
 export interface BusHeaders {

@@ -5,13 +5,14 @@
  * - The bus keeps reconnecting until it is closed, even after the library gives up.
  * - Subscriptions survive reconnects. A rejected subscription is retried, because permissions may be granted
  *   later.
+ * - The bus leaves a server in lame duck mode only after it has connected and subscribed at another.
  * - An exception from one subscriber is reported and does not affect the others.
  */
 import type { Msg, MsgHdrs, NatsConnection, Status, Subscription } from '@nats-io/transport-node';
 import { KvError, messageOf } from '../errors.ts';
 import type { Ports } from '../ports.ts';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts';
-import { connectionOptions, type Library, type NatsOptions } from './nats_options.ts';
+import { connectToNats, type Library, type NatsOptions } from './nats_options.ts';
 
 export interface NatsBusOptions extends NatsOptions {
   /** The connection name that the NATS server displays. */
@@ -30,6 +31,8 @@ const MAX_BACKOFF_MS = 2_000;
 const RESUBSCRIBE_DELAY_MS = 2_000;
 const MAX_REPORTED = 100;
 const DRAIN_TIMEOUT_MS = 2_000;
+/** How long the old connection stays subscribed after a move, while the servers learn of the new one. */
+const OVERLAP_MS = 500;
 /** The NATS server's default `max_payload`, assumed until a connection exists. */
 const DEFAULT_MAX_PAYLOAD_BYTES = 1024 * 1024;
 /** Payload space reserved for headers and their framing. */
@@ -39,7 +42,8 @@ interface SubscriptionEntry {
   readonly subject: string;
   readonly queue: string | undefined;
   readonly receive: (message: BusMessage) => void;
-  subscription: Subscription | undefined;
+  /** One for each connection. There are two while the bus moves to another server. */
+  subscriptions: readonly Subscription[];
 }
 
 export class NatsBus implements Bus {
@@ -48,6 +52,8 @@ export class NatsBus implements Bus {
   readonly #listeners = new Set<(connected: boolean) => void>();
   #headers: (() => MsgHdrs) | undefined;
   #connection: NatsConnection | undefined;
+  /** The other servers that the last one in lame duck mode announced. */
+  #alternatives: readonly string[] = [];
   #connected = false;
   #problem: string | undefined;
   /** Errors already reported for this connection, to suppress repeats. */
@@ -94,22 +100,24 @@ export class NatsBus implements Bus {
   }
 
   subscribe(subject: string, receive: (message: BusMessage) => void, queue?: string): BusSubscription {
-    const entry: SubscriptionEntry = { subject, queue, receive, subscription: undefined };
+    const entry: SubscriptionEntry = { subject, queue, receive, subscriptions: [] };
     this.#subscriptions.add(entry);
     this.#subscribe(entry);
+    const remove = (): Subscription[] => {
+      this.#subscriptions.delete(entry);
+      return entry.subscriptions.filter((subscription) => !subscription.isClosed());
+    };
+    const close = (): void => {
+      for (const subscription of remove()) subscription.unsubscribe();
+    };
     return {
-      close: () => {
-        this.#subscriptions.delete(entry);
-        entry.subscription?.unsubscribe();
-      },
+      close,
       drain: async () => {
-        this.#subscriptions.delete(entry);
-        const { subscription } = entry;
-        if (subscription === undefined || subscription.isClosed()) return;
         // While disconnected, no messages are in flight. Unsubscribe, or the library would resubscribe on
         // reconnect.
-        if (this.#connected) await subscription.drain();
-        else subscription.unsubscribe();
+        if (!this.#connected) return close();
+        // A drain fails only if its connection closes, which ends the subscription as well.
+        await Promise.allSettled(remove().map((subscription) => subscription.drain()));
       },
     };
   }
@@ -123,60 +131,91 @@ export class NatsBus implements Bus {
   async close(): Promise<void> {
     if (this.#closed) return this.#running;
     this.#closed = true;
-    const connection = this.#connection;
     this.#wake();
-    if (connection !== undefined) {
-      // An unresponsive server must not block the close.
-      const drainTimer = this.#options.ports.timers.after(DRAIN_TIMEOUT_MS, () => connection.close());
-      await (this.#connected ? connection.drain() : connection.close()).catch((error: unknown) =>
-        this.#report('the connection to the NATS server did not end in good order', { error }),
-      );
-      drainTimer.cancel();
-    }
+    if (this.#connection !== undefined) await this.#end(this.#connection, this.#connected);
     await this.#running;
   }
 
+  async #end(connection: NatsConnection, drains: boolean): Promise<void> {
+    if (connection.isClosed()) return;
+    // An unresponsive server must not block the close.
+    const drainTimer = this.#options.ports.timers.after(DRAIN_TIMEOUT_MS, () => connection.close());
+    await (drains ? connection.drain() : connection.close()).catch((error: unknown) => {
+      this.#report('the connection to the NATS server did not end in good order', { error });
+      return connection.close();
+    });
+    drainTimer.cancel();
+  }
+
   /**
-   * Connection loop. The library reconnects across server restarts, but if it gives up, this opens a new
-   * connection.
+   * Connection loop. The library reconnects across server restarts. This opens a new connection if the
+   * library gives up, or if the server enters lame duck mode.
    */
   async #run(): Promise<void> {
-    const { ports, name } = this.#options;
     for (let failures = 0; !this.#closed; failures++) {
       try {
         const library: Library = await import(/* webpackIgnore: true */ LIBRARY);
         this.#headers = library.headers;
-        const connection = await library.connect(connectionOptions(library, this.#options, name));
+        const connection = await connectToNats(library, this.#options, this.#alternatives);
         failures = 0;
         if (this.#closed) return await connection.close();
         await this.#serveConnection(connection);
       } catch (error) {
         this.#fail(error);
       }
-      if (this.#closed) return;
       const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures, 10));
-      await new Promise<void>((resolve) => {
-        const timer = ports.timers.after(backoffMs * (0.5 + ports.random.next() / 2), resolve);
-        this.#wake = () => {
-          timer.cancel();
-          resolve();
-        };
-      });
+      await this.#pause(backoffMs * (0.5 + this.#options.ports.random.next() / 2));
     }
   }
 
-  /** Serves a connection until it is permanently closed. */
+  /** Waits for `delayMs`, or until the bus is closed. */
+  async #pause(delayMs: number): Promise<void> {
+    if (this.#closed) return;
+    await new Promise<void>((resolve) => {
+      const timer = this.#options.ports.timers.after(delayMs, resolve);
+      this.#wake = () => {
+        timer.cancel();
+        resolve();
+      };
+    });
+  }
+
+  /** Makes `connection` the current one. Resolves when it needs a successor. */
   async #serveConnection(connection: NatsConnection): Promise<void> {
+    const [previous, wasConnected] = [this.#connection, this.#connected];
     this.#connection = connection;
+    this.#problem = undefined;
     for (const entry of this.#subscriptions) this.#subscribe(entry);
-    const statuses = connection.status();
+    const needsSuccessor = new Promise<void>((resolve, reject) => {
+      this.#follow(connection, resolve).then(resolve, reject);
+    });
     this.#setConnected(true);
-    for await (const status of statuses) this.#onStatus(status);
+    await Promise.all([needsSuccessor, previous && this.#retire(previous, wasConnected)]);
+  }
+
+  async #retire(previous: NatsConnection, isConnected: boolean): Promise<void> {
+    if (isConnected) {
+      this.#report('moved to another NATS server', { server: this.#connection?.getServer() });
+      await this.#pause(OVERLAP_MS);
+    }
+    await this.#end(previous, isConnected);
+  }
+
+  /** Follows a connection's status until it is permanently closed. */
+  async #follow(connection: NatsConnection, onLameDuck: () => void): Promise<void> {
+    for await (const status of connection.status()) {
+      if (connection !== this.#connection) continue;
+      if (status.type === 'ldm') {
+        this.#report('the NATS server is in lame duck mode', { server: status.server });
+        this.#alternatives = connection.info?.connect_urls ?? [];
+        onLameDuck();
+      } else this.#onStatus(status);
+    }
     const error = await connection.closed();
+    if (connection !== this.#connection) return;
     this.#connection = undefined;
     this.#setConnected(false);
-    for (const entry of this.#subscriptions) entry.subscription = undefined;
-    if (error !== undefined && !this.#closed) throw error;
+    if (error !== undefined && !this.#closed) this.#fail(error);
   }
 
   #onStatus(status: Status): void {
@@ -218,13 +257,14 @@ export class NatsBus implements Bus {
     const connection = this.#connection;
     if (connection === undefined || connection.isClosed() || connection.isDraining()) return;
     const { subject, queue, receive } = entry;
-    entry.subscription = connection.subscribe(subject, {
+    const subscription = connection.subscribe(subject, {
       ...(queue === undefined ? {} : { queue }),
       callback: (error: Error | null, message: Msg): void => {
-        if (error !== null) this.#onSubscribeError(entry, error);
+        if (error !== null) this.#onSubscribeError(entry, connection, error);
         else this.#deliver(receive, message);
       },
     });
+    entry.subscriptions = [...entry.subscriptions.filter((older) => !older.isClosed()), subscription];
   }
 
   #deliver(receive: (message: BusMessage) => void, message: BusMessage): void {
@@ -239,10 +279,12 @@ export class NatsBus implements Bus {
     }
   }
 
-  #onSubscribeError(entry: SubscriptionEntry, error: Error): void {
+  #onSubscribeError(entry: SubscriptionEntry, connection: NatsConnection, error: Error): void {
     this.#fail(new KvError('PERMISSION_DENIED', error.message, { cause: error }));
     this.#options.ports.timers.after(RESUBSCRIBE_DELAY_MS, () => {
-      if (this.#subscriptions.has(entry) && !this.#closed) this.#subscribe(entry);
+      // A newer connection has subscribed by itself.
+      if (this.#subscriptions.has(entry) && !this.#closed && connection === this.#connection)
+        this.#subscribe(entry);
     });
   }
 

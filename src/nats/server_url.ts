@@ -1,5 +1,5 @@
 /**
- * Extracts credentials from NATS server URLs: `nats://USER:PASSWORD@HOST:PORT` or `nats://TOKEN@HOST:PORT`.
+ * Parses NATS server URLs, such as `nats://USER:PASSWORD@HOST:PORT` or `nats://TOKEN@HOST:PORT`.
  *
  * The client library ignores credentials in URLs and would leak them in its error messages.
  */
@@ -29,6 +29,9 @@ export function splitServers(urls: readonly string[]): {
     credentials: found === undefined ? {} : parseCredentials(found),
   };
 }
+
+/** The client library ignores the scheme. */
+export const isTlsUrl = (server: string): boolean => /^\s*tls:\/\//i.test(server);
 
 function parseCredentials(text: string): ServerCredentials {
   const colon = text.indexOf(':');

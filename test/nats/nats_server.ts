@@ -67,6 +67,11 @@ export class NatsServer {
     this.#port = Number(new URL(nats[0]).port);
   }
 
+  /** The server refuses new connections and, after a grace period, closes the others. */
+  enterLameDuckMode(): void {
+    this.#child?.kill('SIGUSR2');
+  }
+
   /** Kills the server with SIGKILL and waits for it to exit. */
   async kill(): Promise<void> {
     const child = this.#child;

@@ -1,10 +1,12 @@
-/**
- * Connections to a NATS server over TLS with a client certificate, which is replaced while the bus is in use.
- */
+/** TLS to a NATS server: when it is required, and which certificates are accepted and shown. */
 // needs: nats-server
+import { execFile } from 'node:child_process';
 import { copyFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
+import { connect } from '../../src/connect.ts';
+import { messageOf } from '../../src/errors.ts';
 import { NatsBus } from '../../src/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
@@ -15,7 +17,69 @@ import { NatsServer } from './nats_server.ts';
 
 const binaries = requireBinaries(['nats-server']);
 
+const tlsOf = ({ certificate, key }: CertificateFiles): string =>
+  `tls { cert_file: "${certificate}", key_file: "${key}" }`;
+
+/** Returns 'connected', or the first problem of a new bus. */
+async function outcomeOf(servers: readonly string[], tlsCaFile?: string): Promise<string> {
+  const bus = new NatsBus({ servers, name: 'test', ports: realPorts(), tlsCaFile });
+  await until(() => bus.connected || bus.problem !== undefined, 'an outcome');
+  const outcome = bus.problem ?? 'connected';
+  await bus.close();
+  return outcome;
+}
+
+/** The same in a process whose default CAs include `caFile`, so that the bus needs no TLS option. */
+async function outcomeWithDefaultCa(server: string, caFile: string): Promise<string> {
+  const program = `
+    const { NatsBus } = await import('${new URL('../../src/nats/nats_bus.js', import.meta.url)}');
+    const { realPorts } = await import('${new URL('../../src/real_ports.js', import.meta.url)}');
+    const report = (message) => (console.log(message), process.exit());
+    new NatsBus({ servers: ['${server}'], name: 'test', ports: realPorts(), report });`;
+  const options = { env: { ...process.env, NODE_EXTRA_CA_CERTS: caFile }, timeout: 20_000 };
+  return (await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], options))
+    .stdout;
+}
+
 if (binaries !== undefined) {
+  test('rejects a server without TLS when any address begins with tls://', async () => {
+    const broker = await NatsServer.start(binaries['nats-server']);
+    const { address } = broker;
+    try {
+      assert.is(await outcomeOf([`nats://${address}`]), 'connected');
+      for (const servers of [[`tls://${address}`], [` TLS://a:b@${address}`], [address, `tls://${address}`]])
+        assert.match(await outcomeOf(servers), /does not support 'tls'/);
+      const client = connect({ nats: { servers: [`tls://${address}`] }, timeoutMs: 1_000 });
+      assert.match(await client.then(() => 'connected', messageOf), /does not support 'tls'/);
+    } finally {
+      await broker.stop();
+    }
+  });
+
+  test('checks the certificate against the address or the name that was dialed', async () => {
+    const { ca, issue, remove } = testCertificates();
+    const hosts = ['127.0.0.1', 'localhost'];
+    try {
+      for (const certified of hosts) {
+        const certificate = issue(certified, { usage: 'server', hosts: [certified] });
+        const broker = await NatsServer.start(binaries['nats-server'], tlsOf(certificate));
+        try {
+          for (const host of hosts) {
+            const outcome = await outcomeOf([broker.address.replace('127.0.0.1', host)], ca.certificate);
+            assert.is(outcome === 'connected', host === certified, `${certified} at ${host}: ${outcome}`);
+          }
+          const expected = certified === '127.0.0.1' ? /^connected/ : /IP: 127.0.0.1 is not in the cert/;
+          for (const scheme of ['tls://', ''])
+            assert.match(await outcomeWithDefaultCa(scheme + broker.address, ca.certificate), expected);
+        } finally {
+          await broker.stop();
+        }
+      }
+    } finally {
+      remove();
+    }
+  });
+
   test('a replaced certificate is shown from the next connection on', async () => {
     const certificates = testCertificates();
     const { ca, server, directory, issue } = certificates;
