@@ -18,7 +18,8 @@ import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
 import { ByteReader } from '../../wire/bytes/varint.ts';
 import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client/client_frames.ts';
-import { asKvError, decodeError } from '../../wire/error_codec.ts';
+import { decodeError } from '../../wire/error_codec.ts';
+import { closedError, connectionError, unreadableError } from './connection_errors.ts';
 import { type OutgoingRequest, writeRequest } from './request_frames.ts';
 
 /** The client pings after this much silence while a response is pending. */
@@ -145,7 +146,7 @@ export class TcpConnection {
     });
     socket.on('data', (chunk) => this.received(chunk));
     socket.on('error', (cause) => this.fail(connectionError(cause)));
-    socket.on('end', () => this.fail(new KvError('UNAVAILABLE', 'the node closed the connection')));
+    socket.on('end', () => this.fail(closedError(this.greeting !== undefined)));
     socket.on('close', () => {
       timer.cancel();
       this.fail(new KvError('UNAVAILABLE', 'the connection was lost'));
@@ -316,8 +317,7 @@ export class TcpConnection {
       while (!this.isClosed && this.frames.next())
         this.handleFrame(this.frames.opcode, this.frames.requestId);
     } catch (error) {
-      const cause = asKvError(error);
-      this.fail(new KvError('UNAVAILABLE', `the node sent what cannot be read: ${cause.message}`, { cause }));
+      this.fail(unreadableError(error, this.greeting === undefined ? chunk : undefined));
     }
     if (this.isClosed) return;
     if (this.frames.unreadBytes >= LARGE_FRAME_BYTES) this.lastProgressMs = this.lastReceivedMs;
@@ -376,7 +376,7 @@ export class TcpConnection {
       this.fail(decodeError(reader));
       return;
     }
-    if (opcode !== OPCODE.WELCOME) throw new KvError('PROTOCOL', 'the node did not greet');
+    if (opcode !== OPCODE.WELCOME) throw new KvError('PROTOCOL', 'handshake failed: expected WELCOME');
     const welcome = readWelcome(reader);
     if (welcome.version !== PROTOCOL_VERSION) {
       this.fail(new KvError('UNSUPPORTED_VERSION', `the node speaks version ${welcome.version}`));
@@ -440,7 +440,3 @@ export class TcpConnection {
     if (this.greeting !== undefined) this.options.progressed(this);
   }
 }
-
-/** Passes a KvError through, because some transports report a more specific error. */
-const connectionError = (cause: Error): KvError =>
-  cause instanceof KvError ? cause : new KvError('UNAVAILABLE', cause.message, { cause });
