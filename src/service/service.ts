@@ -185,6 +185,8 @@ export interface NodeSummary {
   readonly term: number;
   /** 0 when unknown. */
   readonly leader: number;
+  /** True if the node lost its leader so recently that a normal election may still be running. */
+  readonly isElecting?: boolean;
   /** The store's revision at this node. */
   readonly revision: number;
 }

@@ -77,6 +77,10 @@ import { readRangePage } from './reads/range_page.ts';
 import { RangeReads } from './reads/range_reads.ts';
 import type { Watches } from './reads/watches.ts';
 
+/** A normal election ends within this many election timeouts: two rounds of the longest randomized wait. */
+const ELECTION_TIMEOUTS = 4;
+const MIN_ELECTION_MS = 3_000;
+
 export interface KvServiceOptions {
   readonly config: Config;
   readonly raft: RaftCore;
@@ -273,13 +277,18 @@ export class KvService implements LocalService {
   }
 
   summary(): NodeSummary {
-    const { raft, stateMachine, status } = this.#options;
+    const { raft, readyLoop, stateMachine, status, config, ports } = this.#options;
     this.#clusterId ??= status().clusterId;
+    const electionMs = Math.max(
+      MIN_ELECTION_MS,
+      ELECTION_TIMEOUTS * config.raft.electionTicks * config.raft.tickMs,
+    );
     return {
       nodeId: raft.id,
       clusterId: this.#clusterId,
       term: raft.term,
       leader: raft.leader,
+      isElecting: raft.leader === 0 && ports.clock.monotonicMs() - readyLoop.leaderSeenMs < electionMs,
       revision: stateMachine.revision,
     };
   }

@@ -95,6 +95,8 @@ export class ReadyLoop {
   #leader = -1;
   /** The number of leader changes seen, including a re-election after a period without a leader. */
   leaderChanges = 0;
+  /** The time of the last tick at which this node knew a leader. */
+  leaderSeenMs = Number.NEGATIVE_INFINITY;
   readonly #knownPeers = new Map<NodeId, string>();
   /** Peers that have introduced themselves but are not yet in the local configuration. */
   readonly #unlistedPeers = new Set<NodeId>();
@@ -174,6 +176,7 @@ export class ReadyLoop {
 
   tick(): void {
     this.#lastTickMs = this.#options.clock.monotonicMs();
+    if (this.#raft.leader !== 0) this.leaderSeenMs = this.#lastTickMs;
     this.guard(this.#tickRaft);
     this.scheduleIfNeeded();
   }

@@ -31,6 +31,7 @@ import {
 } from '../method.ts';
 import { callOptionsOf, type EtcdContext, ResponseHeaders } from './context/etcd_context.ts';
 import { LeaderCheck } from './context/leader_check.ts';
+import { retryInStream } from './context/retry_without_leader.ts';
 
 const MAX_TTL_SECONDS = 9_000_000_000;
 /** A shorter lease could expire before its holder receives the grant. */
@@ -105,6 +106,7 @@ function readMethods({ service }: EtcdContext): Method[] {
  */
 class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
   readonly #service: Service;
+  readonly #ports: Ports;
   readonly #headers: ResponseHeaders;
   readonly #call: StreamCall<ReturnType<typeof LeaseKeepAliveResponse.create>>;
   readonly #leaderCheck: LeaderCheck;
@@ -119,6 +121,7 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
     call: StreamCall<ReturnType<typeof LeaseKeepAliveResponse.create>>,
   ) {
     this.#service = service;
+    this.#ports = ports;
     this.#headers = new ResponseHeaders(service);
     this.#call = call;
     this.#leaderCheck = new LeaderCheck(this.#headers, call.context, ports, (error) => call.end(error));
@@ -131,7 +134,8 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
     this.#pending++;
     // As in etcd, a keep-alive needs no authentication: otherwise a client would lose its leased keys when
     // its token expires. The stream's deadline does not apply to each request.
-    this.#service.leases.keepAlive(ID, { identity: INTERNAL_IDENTITY }).then(
+    const renew = () => this.#service.leases.keepAlive(ID, { identity: INTERNAL_IDENTITY });
+    retryInStream(renew, this.#call.context, this.#ports).then(
       ({ revision, ttlMs }) => {
         this.#pending--;
         if (this.#closed) return;

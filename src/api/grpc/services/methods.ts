@@ -24,8 +24,8 @@ export function etcdServices(context: EtcdContext, ports: Ports): ServiceTable[]
     retryingService(identified(clusterService(context)), ports),
     retryingService(identified(maintenanceService(context)), ports),
     retryingService(identified(authService(context)), ports),
-    identified(lockService(context, ports)),
-    identified(electionService(context, ports)),
+    retryingService(identified(lockService(context, ports)), ports),
+    retryingService(identified(electionService(context, ports)), ports),
   ];
   services.push(
     healthService(context.service, ports, (name) => services.some((service) => service.name === name)),

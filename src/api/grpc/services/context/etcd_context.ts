@@ -43,16 +43,19 @@ export class ResponseHeaders {
     };
   }
 
-  get hasLeader(): boolean {
-    return this.#service.summary().leader !== 0;
+  /** True if the node has had no leader for longer than a normal election. */
+  get isCutOff(): boolean {
+    const { leader, isElecting = false } = this.#service.summary();
+    return leader === 0 && !isElecting;
   }
 
   /**
-   * Rejects the call if the client set `hasleader` and this node knows no leader.
+   * Rejects the call if the client set `hasleader` and this node is cut off. etcd's Go client never retries a
+   * watch or a keep-alive after this error, so an election must not cause it.
    * @throws GrpcError
    */
   requireLeader(context: CallContext): void {
-    if (context.metadata('hasleader') === 'true' && !this.hasLeader) {
+    if (context.metadata('hasleader') === 'true' && this.isCutOff) {
       throw etcdError('NoLeader');
     }
   }

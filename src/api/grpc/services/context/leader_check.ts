@@ -9,13 +9,11 @@ import type { GrpcError } from '../../status.ts';
 import type { ResponseHeaders } from './etcd_context.ts';
 
 const CHECK_INTERVAL_MS = 1_000;
-const MAX_MISSES = 3;
 
 export class LeaderCheck {
   readonly #timer: TimerHandle | undefined;
-  #misses = 0;
 
-  /** @throws GrpcError NoLeader if the client requires a leader and there is none */
+  /** @throws GrpcError NoLeader if the client requires a leader and the node is cut off */
   constructor(
     headers: ResponseHeaders,
     context: CallContext,
@@ -25,8 +23,7 @@ export class LeaderCheck {
     if (context.metadata('hasleader') !== 'true') return;
     headers.requireLeader(context);
     this.#timer = ports.timers.every(CHECK_INTERVAL_MS, () => {
-      this.#misses = headers.hasLeader ? 0 : this.#misses + 1;
-      if (this.#misses >= MAX_MISSES) onLeaderLost(etcdError('NoLeader'));
+      if (headers.isCutOff) onLeaderLost(etcdError('NoLeader'));
     });
   }
 

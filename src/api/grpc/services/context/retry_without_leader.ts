@@ -22,7 +22,7 @@ const NO_LEADER_CODES: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'NO_LEAD
  */
 const READ_METHODS: ReadonlySet<string> = new Set(['Range']);
 
-/** Adds retries to a service's unary methods. Streams are not retried, because clients reopen them. */
+/** Adds retries to a service's unary methods. */
 export function retryingService({ name, methods }: ServiceTable, ports: Ports): ServiceTable {
   const withRetry = (method: Method): Method =>
     method.kind === 'unary' && !READ_METHODS.has(method.name) ? retryWithoutLeader(method, ports) : method;
@@ -44,13 +44,19 @@ function retryWithoutLeader(method: UnaryMethod, ports: Ports): UnaryMethod {
   };
 }
 
-async function retryUntilDeadline(
+/** Retries one request of a stream. The stream's deadline does not apply to it. */
+export function retryInStream<T>(attempt: () => Promise<T>, context: CallContext, ports: Ports): Promise<T> {
+  const deadlineMs = ports.clock.monotonicMs() + RETRY_TIMEOUT_MS;
+  return attempt().catch((error: unknown) => retryUntilDeadline(error, attempt, context, deadlineMs, ports));
+}
+
+async function retryUntilDeadline<T>(
   firstError: unknown,
-  attempt: () => object | Promise<object>,
+  attempt: () => T | Promise<T>,
   { signal }: CallContext,
   deadlineMs: number,
   ports: Ports,
-): Promise<object> {
+): Promise<T> {
   for (let error = firstError; ; ) {
     if (!hadNoLeader(error) || ports.clock.monotonicMs() >= deadlineMs) throw error;
     await backoffOrThrow(error, signal, ports);
