@@ -131,10 +131,10 @@ export class TlsSockets implements SocketLayer {
   }
 
   verifierFor(socket: PeerSocket): PeerIdentity | undefined {
-    const { allowsPlain, rules } = this.#options;
+    const { allowsPlain, credentials, ports, rules } = this.#options;
     if (!(socket instanceof TLSSocket)) return allowsPlain ? undefined : { verifyClaim: () => NO_TLS };
+    const invalid = credentials.material.revocations.problemOf(socket, ports.clock.wallMs());
     const certificate = socket.getPeerX509Certificate();
-    const invalid = socket.authorized ? undefined : String(socket.authorizationError);
     return { verifyClaim: (claim) => checkPeerCertificate({ certificate, invalid }, claim, rules) };
   }
 

@@ -25,9 +25,18 @@ import {
 } from './der.ts';
 import { OID } from './object_ids.ts';
 import { pemBlocks, pemOf } from './pem.ts';
-import { authorityKeyIdentifier, extension, fieldsOf, SIGNATURE_ALGORITHM, signDer } from './x509.ts';
+import {
+  authorityKeyIdentifier,
+  extension,
+  fieldsOf,
+  findExtension,
+  SIGNATURE_ALGORITHM,
+  signDer,
+} from './x509.ts';
 
 export const CRL_PEM_LABEL = 'X509 CRL';
+/** The name of an authority's list, in the folder of its certificate. */
+export const CRL_FILE_NAME = 'revoked.pem';
 
 export interface RevocationOptions {
   readonly days?: number | undefined;
@@ -98,7 +107,39 @@ function entriesOf(pem: string, authority: X509Certificate): Map<string, Buffer>
   );
 }
 
+export interface IssuerId {
+  /** The DER-encoded distinguished name. */
+  readonly name: Buffer;
+  /** Distinguishes authorities of the same name. Optional in certificates and lists. */
+  readonly keyId: Buffer | undefined;
+}
+
+export const isSameIssuer = (a: IssuerId, b: IssuerId): boolean =>
+  a.name.equals(b.name) && (a.keyId === undefined || b.keyId === undefined || a.keyId.equals(b.keyId));
+
+/**
+ * Returns what a revocation list identifies a DER-encoded certificate by.
+ * @throws KvError CORRUPT
+ */
+export function issuedBy(certificate: Uint8Array): { readonly issuer: IssuerId; readonly serial: string } {
+  const { issuer, serial, extensions } = fieldsOf(certificate);
+  return { issuer: issuerId(issuer, extensions), serial: serialText(serial) };
+}
+
+function issuerId(name: Element, extensions: readonly Element[]): IssuerId {
+  const identifier = findExtension(extensions, OID.authorityKeyIdentifier);
+  const keyId = identifier && childElements(identifier).find(({ tag }) => tag === contextTag(0, false));
+  return { name: name.whole, keyId: keyId?.content };
+}
+
+const serialText = ({ content }: Element): string =>
+  content
+    .toString('hex')
+    .toUpperCase()
+    .replace(/^00(?=.)/, '');
+
 export interface RevocationList {
+  readonly issuer: IssuerId;
   readonly fromMs: number;
   /** The CRL's nextUpdate time, or undefined if it has none. */
   readonly untilMs: number | undefined;
@@ -111,25 +152,26 @@ export interface RevocationList {
  * @throws KvError CORRUPT
  */
 export function readRevocationList(list: Uint8Array): RevocationList {
-  const { times, entries } = parseCrlFields(list);
+  const { issuer, times, entries } = parseCrlFields(list);
   const [from, until] = times.map(parseTime);
   if (from === undefined) throw corruptDerError();
-  const serials = entries.map(({ content }) => {
-    const digits = elementsOf(content)[0]!.content.toString('hex').toUpperCase();
-    return digits.replace(/^00(?=.)/, '');
-  });
-  return { fromMs: from, untilMs: until, serials };
+  const serials = entries.map(({ content }) => serialText(elementsOf(content)[0]!));
+  return { issuer, fromMs: from, untilMs: until, serials };
 }
 
 /**
- * Extracts a CRL's times and entries. The entries are the only SEQUENCE after the times, and it is absent if
- * there are none.
+ * Extracts a CRL's issuer, times and entries. The entries are the only SEQUENCE after the times, and it is
+ * absent if there are none.
  */
-function parseCrlFields(list: Uint8Array): { times: Element[]; entries: Element[] } {
+function parseCrlFields(list: Uint8Array): { issuer: IssuerId; times: Element[]; entries: Element[] } {
   const fields = elementsOf(childElements(list)[0]?.content ?? Buffer.of());
   const isTime = ({ tag }: Element): boolean => tag === TAG.UTC_TIME || tag === TAG.GENERALIZED_TIME;
   const revoked = fields.slice(fields.findLastIndex(isTime) + 1).find(({ tag }) => tag === TAG.SEQUENCE);
   const entries = revoked === undefined ? [] : elementsOf(revoked.content);
   if (entries.some(({ content }) => elementsOf(content).length === 0)) throw corruptDerError();
-  return { times: fields.filter(isTime), entries };
+  const name = fields[fields.findIndex(isTime) - 1];
+  if (name === undefined) throw corruptDerError();
+  const extensions = fields.find(({ tag }) => tag === contextTag(0, true));
+  const issuer = issuerId(name, extensions === undefined ? [] : childElements(extensions.content));
+  return { issuer, times: fields.filter(isTime), entries };
 }

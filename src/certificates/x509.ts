@@ -41,6 +41,7 @@ export const authorityKeyIdentifier = (keyIdentifier: Buffer): Buffer =>
 
 interface CertificateFields {
   readonly serial: Element;
+  readonly issuer: Element;
   readonly subject: Element;
   readonly publicKey: Element;
   readonly extensions: readonly Element[];
@@ -53,11 +54,13 @@ export function fieldsOf(certificate: Uint8Array): CertificateFields {
   const fields = elementsOf(content.content);
   // Version 1 certificates have no version field.
   if (fields[0]?.tag === VERSION) fields.shift();
-  const [serial, , , , subject, publicKey] = fields;
-  if (serial === undefined || subject === undefined || publicKey === undefined) throw corruptDerError();
+  const [serial, , issuer, , subject, publicKey] = fields;
+  if (serial === undefined || issuer === undefined || subject === undefined || publicKey === undefined)
+    throw corruptDerError();
   const extensions = fields.find(({ tag }) => tag === EXTENSIONS);
   return {
     serial,
+    issuer,
     subject,
     publicKey,
     extensions: extensions === undefined ? [] : childElements(extensions.content),
@@ -69,8 +72,13 @@ export function fieldsOf(certificate: Uint8Array): CertificateFields {
  * @throws KvError CORRUPT
  */
 export function extensionOf(certificate: Uint8Array, id: string): Buffer | undefined {
+  return findExtension(fieldsOf(certificate).extensions, id);
+}
+
+/** @throws KvError CORRUPT */
+export function findExtension(extensions: readonly Element[], id: string): Buffer | undefined {
   const wanted = objectId(id);
-  for (const { content } of fieldsOf(certificate).extensions) {
+  for (const { content } of extensions) {
     const parts = elementsOf(content);
     if (parts[0]?.whole.equals(wanted)) return parts.find(({ tag }) => tag === TAG.OCTET_STRING)?.content;
   }

@@ -209,7 +209,7 @@ const server = z.strictObject({
     .enum(['no', 'yes'])
     .default('no')
     .describe(
-      'Whether it is known that clients or nodes of other machines connect without TLS: a node that listens beyond loopback without it warns, and version 0.4 will refuse to start.',
+      'Whether it is known that clients or nodes of other machines connect without TLS: a node that listens beyond loopback without it warns.',
     ),
   peerListen: addressOrNone(
     'Where other nodes connect; `none` for nowhere, where all of them use a NATS server.',

@@ -12,7 +12,9 @@ export const tls = z.strictObject({
   ),
   keyFile: file('Private key of `certFile`, which only the user of the node may read.'),
   trustedCaFile: file("Authorities that clients' certificates must come from."),
-  crlFile: file("Revoked certificates of clients, as the authorities' revocation lists."),
+  crlFile: file(
+    "Revoked certificates of clients, as the authorities' revocation lists. Default: `revoked.pem` beside `trustedCaFile`, once it exists.",
+  ),
   clientCertAuth: z
     .enum(['no', 'optional', 'yes'])
     .optional()
@@ -33,7 +35,9 @@ export const peerTls = z.strictObject({
   ),
   keyFile: file('Private key of `certFile`, which only the user of the node may read.'),
   trustedCaFile: file("Authorities that other nodes' certificates must come from."),
-  crlFile: file("Revoked certificates of nodes, as the authorities' revocation lists."),
+  crlFile: file(
+    "Revoked certificates of nodes, as the authorities' revocation lists. Default: `revoked.pem` beside `trustedCaFile`, once it exists.",
+  ),
   cluster: z
     .string()
     .refine(isNatsName, 'must be up to 64 letters, digits, - and _')

@@ -23,7 +23,12 @@ export interface CertificateCheck {
   readonly refusal: KvError | undefined;
 }
 
-export function checkClientCertificate(socket: TLSSocket, policy: ClientCertificates): CertificateCheck {
+/** @param invalid Why the certificate failed verification, if it did. */
+export function checkClientCertificate(
+  socket: TLSSocket,
+  policy: ClientCertificates,
+  invalid: string | undefined,
+): CertificateCheck {
   if (policy === 'no') return { name: undefined, refusal: undefined };
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) {
@@ -37,7 +42,7 @@ export function checkClientCertificate(socket: TLSSocket, policy: ClientCertific
     return { name: undefined, refusal };
   }
   let name: string | undefined;
-  let problem = socket.authorized ? undefined : String(socket.authorizationError);
+  let problem = invalid;
   try {
     // The empty name is reserved for the cluster's internal identity.
     name = namesOf(certificate.raw).commonName || undefined;

@@ -3,11 +3,13 @@
  *
  * Invariants:
  * - The active certificate and key always match.
- * - Invalid files leave the active credentials in place. The error is logged once.
+ * - Invalid or unreadable files leave the active credentials in place. The error is logged once, and every
+ *   poll retries.
  * - Each reload replaces all options, which invalidates old session tickets. Clients whose CA or certificate
  *   is no longer valid cannot resume.
  */
 import { createSecureContext, type SecureContext } from 'node:tls';
+import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports, TimerHandle } from '../ports.ts';
@@ -30,11 +32,8 @@ export class TlsCredentials {
   #material: TlsMaterial;
   #context: SecureContext | undefined;
   #version: string;
-  /**
-   * File version at the last reload attempt. A failure is logged only once the version is stable, because the
-   * certificate and key are not replaced atomically.
-   */
-  #attemptedVersion: string | undefined;
+  /** The last failed reload. Cleared when one succeeds. */
+  #failure: { readonly version: string; readonly reason: string; isLogged: boolean } | undefined;
   #warnedAtMs = Number.NEGATIVE_INFINITY;
 
   /** @throws KvError CONFIG_INVALID */
@@ -43,7 +42,7 @@ export class TlsCredentials {
     this.#version = filesVersion(options.files);
     this.#material = readTlsFiles(options.files);
     this.#warnOfExpiry();
-    this.#timer = options.ports.timers.every(POLL_INTERVAL_MS, () => this.#reloadIfChanged());
+    this.#timer = options.ports.timers.every(POLL_INTERVAL_MS, () => this.#poll());
   }
 
   /** The current credentials, in the form that node:tls servers and clients accept. */
@@ -68,45 +67,62 @@ export class TlsCredentials {
     this.#listeners.clear();
   }
 
-  #reloadIfChanged(): void {
+  /** Rereads the files now, changed or not. Logs a failure instead of throwing. */
+  reload(): void {
+    this.#load(filesVersion(this.#options.files), true);
+  }
+
+  #poll(): void {
+    const version = filesVersion(this.#options.files);
+    if (version !== this.#version || this.#failure !== undefined) this.#load(version, false);
     this.#warnOfExpiry();
+  }
+
+  #load(version: string, isRequested: boolean): void {
     const { files, logger } = this.#options;
-    const version = filesVersion(files);
-    if (version === this.#version) return;
-    const isStable = version === this.#attemptedVersion;
-    this.#attemptedVersion = version;
+    const earlier = this.#material;
     try {
-      this.#material = readTlsFiles(files);
+      this.#material = readTlsFiles(files, earlier);
     } catch (error) {
-      // Some files may not have been replaced yet. Retry at the next poll.
-      if (!isStable) return;
-      this.#version = version;
-      logger.error('changed certificates do not fit: the earlier ones stay in use', {
-        reason: messageOf(error),
-      });
+      const reason = messageOf(error);
+      const last = this.#failure;
+      const isLogged = last?.reason === reason && last.isLogged;
+      // A certificate and its key are not replaced atomically, so wait until the files stop changing.
+      const isDue = isRequested || (last?.version === version && !isLogged);
+      this.#failure = { version, reason, isLogged: isLogged || isDue };
+      if (isDue) logger.error('changed certificates do not fit: the earlier ones stay in use', { reason });
       return;
     }
+    const isChanged =
+      version !== this.#version || !isDeepStrictEqual(earlier.options, this.#material.options);
     this.#version = version;
-    this.#context = undefined;
-    this.#warnedAtMs = Number.NEGATIVE_INFINITY;
-    const { certificate } = this.#material;
+    this.#failure = undefined;
+    const { certificate, crlFile, revocations } = this.#material;
     logger.info('certificates were reread', {
       certificate: files.certFile,
       validTo: certificate?.validTo,
       fingerprint: certificate?.fingerprint256,
+      ...(crlFile !== undefined && { revocationList: crlFile, revoked: revocations.count }),
     });
+    // Listeners make every client and peer reconnect.
+    if (!isChanged) return;
+    this.#context = undefined;
+    this.#warnedAtMs = Number.NEGATIVE_INFINITY;
     for (const listener of [...this.#listeners]) listener();
   }
 
   #warnOfExpiry(): void {
-    const { files, logger, ports } = this.#options;
-    const { certificate } = this.#material;
-    if (certificate === undefined) return;
+    const { logger, ports } = this.#options;
     const nowMs = ports.clock.wallMs();
-    const leftMs = Date.parse(certificate.validTo) - nowMs;
-    if (leftMs > WARN_DAYS * DAY_MS || nowMs - this.#warnedAtMs < DAY_MS) return;
-    this.#warnedAtMs = nowMs;
-    const message = leftMs <= 0 ? 'the certificate has expired' : 'the certificate expires soon';
-    logger.warn(message, { certificate: files.certFile, validTo: certificate.validTo });
+    if (nowMs - this.#warnedAtMs < DAY_MS) return;
+    for (const { what, file, subject, untilMs } of this.#material.expiries) {
+      if (untilMs - nowMs > WARN_DAYS * DAY_MS) return;
+      this.#warnedAtMs = nowMs;
+      logger.warn(`the ${what} ${untilMs <= nowMs ? 'has expired' : 'expires soon'}`, {
+        certificate: file,
+        subject,
+        validTo: new Date(untilMs).toISOString(),
+      });
+    }
   }
 }

@@ -8,21 +8,25 @@
  * - All connections share one context until a file changes.
  * - If the changed files are invalid, the old context stays in use, and later connection errors mention this.
  */
+import { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import {
   checkServerIdentity,
   connect,
   createSecureContext,
+  type DetailedPeerCertificate,
   type SecureContext,
   type TLSSocket,
 } from 'node:tls';
+import { pemBlocks } from '../certificates/pem.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { parseAddress } from '../foundation/address.ts';
 import type { ByteStream, Dial } from '../streams/byte_stream.ts';
 import { SOCKET_OPTIONS } from '../streams/net_streams.ts';
 import { closedAfterHandshake, tlsFailure } from './tls_failure.ts';
-import { filesVersion, MIN_TLS_VERSION, readTlsFiles } from './tls_files.ts';
+import { filesVersion, readTlsFiles, type TlsMaterial } from './tls_files.ts';
 import type { TlsOptions } from './tls_options.ts';
+import { intermediateAnchors } from './trust.ts';
 
 const MAX_SESSIONS = 256;
 
@@ -35,10 +39,15 @@ export function tlsDialer(options: TlsOptions): Dial {
   return (address) => dialer.dial(address);
 }
 
+interface DialContext {
+  readonly material: TlsMaterial;
+  readonly secureContext: SecureContext;
+}
+
 class TlsDialer {
   readonly #options: TlsOptions;
   readonly #sessions = new Map<string, Buffer>();
-  #context: SecureContext;
+  #context: DialContext;
   #version: string;
   /** Why the last certificate reload failed, if it did. */
   #reloadError: string | undefined;
@@ -61,9 +70,11 @@ class TlsDialer {
     const socket = connect({
       host,
       port,
-      secureContext: context,
+      secureContext: context.secureContext,
       ...(isIP(serverName) === 0 && { servername: serverName }),
-      checkServerIdentity: (_host, certificate) => checkServerIdentity(serverName, certificate),
+      checkServerIdentity: (_host, certificate) =>
+        checkServerIdentity(serverName, certificate) ??
+        checkRevocation(context.material, certificate as DetailedPeerCertificate),
       ...(session && { session }),
     });
     socket.setNoDelay(SOCKET_OPTIONS.noDelay);
@@ -77,10 +88,10 @@ class TlsDialer {
 
   #reloadIfChanged(): void {
     const version = filesVersion(this.#options);
-    if (version === this.#version) return;
+    if (version === this.#version && this.#reloadError === undefined) return;
     this.#version = version;
     try {
-      this.#context = contextOf(this.#options);
+      this.#context = contextOf(this.#options, this.#context.material);
       this.#reloadError = undefined;
       this.#sessions.clear();
     } catch (error) {
@@ -183,18 +194,38 @@ function checkOptions(options: TlsOptions): void {
 }
 
 /** @throws KvError INVALID_ARGUMENT, or CONFIG_INVALID for invalid files. */
-function contextOf({ ca, cert, key, caFile, certFile, keyFile }: TlsOptions): SecureContext {
-  const inlinePem = {
-    ...(ca && { ca: pemOf(ca) }),
-    ...(cert && { cert: pemOf(cert) }),
-    ...(key && { key: pemOf(key) }),
-  };
-  const { options } = readTlsFiles({ caFile, certFile, keyFile });
+function contextOf(
+  { ca, cert, key, caFile, certFile, keyFile }: TlsOptions,
+  earlier?: TlsMaterial,
+): DialContext {
+  const material = readTlsFiles({ caFile, certFile, keyFile }, earlier);
   try {
-    return createSecureContext({ minVersion: MIN_TLS_VERSION, ...options, ...inlinePem });
+    const secureContext = createSecureContext({
+      ...material.options,
+      ...(ca && { ca: withAnchors(pemOf(ca)) }),
+      ...(cert && { cert: pemOf(cert) }),
+      ...(key && { key: pemOf(key) }),
+    });
+    return { material, secureContext };
   } catch (cause) {
     throw new KvError('INVALID_ARGUMENT', `tls: the certificates can't be used: ${messageOf(cause)}`);
   }
+}
+
+function withAnchors(ca: string): string[] {
+  const blocks = pemBlocks(ca).filter(({ label }) => label === 'CERTIFICATE');
+  return [...intermediateAnchors(blocks.map(({ der }) => new X509Certificate(der))), ca];
+}
+
+function checkRevocation(
+  { revocations, crlFile }: TlsMaterial,
+  chain: DetailedPeerCertificate,
+): KvError | undefined {
+  if (!revocations.includesAnyOf(chain)) return undefined;
+  return new KvError(
+    'AUTH_FAILED',
+    `the node's certificate is revoked in ${crlFile}: issue a new one for it`,
+  );
 }
 
 const pemOf = (inlinePem: string | Uint8Array): string =>

@@ -12,6 +12,7 @@ const NOT_TRUSTED = /^(CERT_|CRL_|SELF_SIGNED|DEPTH_ZERO|UNABLE_TO_|INVALID_CA|I
 
 /** @param isSecured Whether the client had completed its side of the handshake. */
 export function tlsFailure(cause: Error, isSecured: boolean): KvError {
+  if (cause instanceof KvError) return cause;
   const code = 'code' in cause && typeof cause.code === 'string' ? cause.code : '';
   // For a failed write, the OpenSSL reason appears only in the message.
   const reason = `${code} ${cause.message}`.toUpperCase().replaceAll(' ', '_');

@@ -56,6 +56,7 @@ test('one line warns of ports that other machines reach without TLS', () => {
     return logger.messagesAt('warn');
   };
   assert.match(warned({})[0]!, /^other machines can connect without TLS to 0\.0\.0\.0:1, 10\.0\.0\.1:2: /);
+  assert.match(warned({})[0]!, /if the network is trusted$/, 'no refusal is announced');
   assert.match(warned({ tls: files })[0]!, /to 10\.0\.0\.1:2: /);
   assert.equal(warned({ tls: files, peerTls: files }), []);
   assert.equal(warned({ door: { insecure: 'yes' } }), []);

@@ -137,6 +137,7 @@ test('connections of HTTP/1.1 and HTTP/2 are asked to end when certificates chan
   session.on('goaway', () => {
     isAskedToLeave = true;
   });
+  await new Promise((resolve) => session.once('remoteSettings', resolve));
   installCertificate(certificates.issue('server-3', { usage: 'server', hosts: ['127.0.0.1'] }));
   const closing = await eventually('HTTP/1.1 ends its connection', async () => {
     const { status, connection } = await get(agent);

@@ -1,5 +1,5 @@
 /** Tests certificate rotation in a running process. */
-import { copyFileSync, writeFileSync } from 'node:fs';
+import { chmodSync, copyFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { TlsCredentials } from '../../src/tls/tls_credentials.ts';
@@ -52,6 +52,47 @@ test('a key that does not fit leaves the earlier pair in use, and is told once',
   assert.not.match(JSON.stringify(logger.lines), 'PRIVATE');
   credentials.close();
 });
+
+const OUTAGES: Readonly<Record<string, readonly [begin: () => void, end: () => void]>> = {
+  'the folder cannot be read': [
+    () => {
+      renameSync(directory, `${directory}.away`);
+      writeFileSync(directory, 'no folder');
+    },
+    () => {
+      rmSync(directory);
+      renameSync(`${directory}.away`, directory);
+      writeFileSync(keyFile, server.keyPem);
+      writeFileSync(certFile, server.certificatePem);
+    },
+  ],
+  'a chain is half-written': [
+    () => {
+      writeFileSync(keyFile, server.keyPem);
+      writeFileSync(certFile, server.certificatePem + certificates.ca.certificatePem.slice(0, 200));
+    },
+    () => writeFileSync(certFile, server.certificatePem + certificates.ca.certificatePem),
+  ],
+  'the new key is not private yet': [
+    () => {
+      writeFileSync(keyFile, server.keyPem);
+      writeFileSync(certFile, server.certificatePem);
+      chmodSync(keyFile, 0o644);
+    },
+    () => chmodSync(keyFile, 0o600),
+  ],
+};
+for (const [outage, [begin, end]] of Object.entries(OUTAGES))
+  test(`keeps the earlier files, logs once and recovers when ${outage}`, async () => {
+    const { time, logger, credentials, changes } = openCredentials();
+    begin();
+    await time.advance(5_000).finally(end);
+    assert.equal([credentials.material.certificate?.subject, changes()], ['CN=ann', 0]);
+    await time.advance(5_000);
+    assert.equal([credentials.material.certificate?.subject, changes()], ['CN=server', 1]);
+    assert.is(logger.messagesAt('error').length, 1);
+    credentials.close();
+  });
 
 test('a certificate that ends soon is told once a day', async () => {
   const { time, logger, credentials } = openCredentials(Date.now() + 360 * DAY_MS);

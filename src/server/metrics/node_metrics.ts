@@ -1,8 +1,9 @@
 /** Node-level metrics: health, storage use, and state such as watches, leases, sessions and quotas. */
-import type { X509Certificate } from 'node:crypto';
+
 import type { AlarmType } from '../../kv/model/maintenance_command.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
+import type { TlsCredentials } from '../../tls/tls_credentials.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 const ALARM_TYPES: readonly AlarmType[] = ['nospace', 'corrupt'];
@@ -114,20 +115,18 @@ export function highestUsageRatio(quotas: readonly QuotaWithUsage[]): number | u
   return highest;
 }
 
-export type CertificateSource = () => X509Certificate | undefined;
-
 /** @param sources The certificates, keyed by the value of the `use` label. */
 export function addCertificateMetrics(
   metrics: Metrics,
-  sources: Readonly<Record<string, CertificateSource | undefined>>,
+  sources: Readonly<Record<string, TlsCredentials | undefined>>,
 ): void {
   metrics.gauge(
     'kvorum_certificate_expiry_time_seconds',
-    'When the certificate in use expires, in seconds since 1970.',
+    'Earliest expiry of the chain, authorities and revocation lists, in seconds since 1970.',
     () =>
-      Object.entries(sources).flatMap(([use, certificate]): Sample<number>[] => {
-        const validTo = certificate?.()?.validTo;
-        return validTo === undefined ? [] : [{ labels: { use }, value: Date.parse(validTo) / 1_000 }];
+      Object.entries(sources).flatMap(([use, credentials]): Sample<number>[] => {
+        const earliest = credentials?.material.expiries[0];
+        return earliest === undefined ? [] : [{ labels: { use }, value: earliest.untilMs / 1_000 }];
       }),
   );
 }

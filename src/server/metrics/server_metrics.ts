@@ -38,7 +38,7 @@ export function serverMetrics({ node, guards, ports, logger }: ServerMetricsOpti
   addStatusMetrics(registry, status);
   addMemberMetrics(registry, status, () => node.service.knownMembers().map(({ id }) => id));
   addStateMetrics(registry, parts);
-  addCertificateMetrics(registry, { clients: guards.tls.certificate, peers: guards.peerTls?.certificate });
+  addCertificateMetrics(registry, { clients: guards.tls.credentials, peers: guards.peerTls?.credentials });
   addRaftMetrics(registry, parts);
   addPeerMetrics(registry, parts);
   addStorageMetrics(registry, () => parts.storage.engine.stats());

@@ -3,7 +3,6 @@
  *
  * Invariant: settings that would leave a port less protected than they suggest are rejected.
  */
-import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { ConnectionCounts } from '../../api/connection_counts.ts';
@@ -72,8 +71,8 @@ export interface ClientTlsOptions {
 export interface ClientTls {
   /** Listens on TCP. Accepts TLS connections and, if allowed, plaintext ones. */
   readonly listen: Listen;
-  /** Returns the current server certificate, or undefined if TLS is off. */
-  certificate(): X509Certificate | undefined;
+  /** Undefined if TLS is off. */
+  readonly credentials: TlsCredentials | undefined;
   /** Counts and logs client rejections. Shared by all components that reject clients. */
   readonly bounds: RejectionLog;
   /** Calls `listener` after each change of certificates, authorities or revocation lists. */
@@ -87,16 +86,33 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
   const bounds = new RejectionLog(ports, (message, details) => logger.warn(message, details));
   if (mode === 'off')
     return {
-      ...{ bounds, listen: listenTcp, certificate: () => undefined },
+      ...{ bounds, listen: listenTcp, credentials: undefined },
       ...{ onChange: () => undefined, close: () => undefined },
     };
   const { certFile, keyFile, trustedCaFile: caFile, crlFile } = config.tls;
   const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
   const { maxConnections: maxWaiting, maxConnectionsPerAddress } = config.server;
   const addresses = new ConnectionCounts(maxConnectionsPerAddress);
+  const authenticated = new Set<TLSSocket>();
+  // The doors ask clients to reconnect, which a revoked one need not do.
+  credentials.onChange(() => {
+    for (const socket of authenticated) {
+      if (!credentials.material.revocations.includesPeerOf(socket)) continue;
+      bounds.record('tls', 'its certificate was revoked', socket.remoteAddress);
+      socket.destroy();
+    }
+  });
+  const checkCertificate = (socket: TLSSocket): CertificateCheck => {
+    const invalid = credentials.material.revocations.problemOf(socket, ports.clock.wallMs());
+    if (invalid === undefined) {
+      authenticated.add(socket);
+      socket.on('close', () => authenticated.delete(socket));
+    }
+    return checkClientCertificate(socket, clientCertificates, invalid);
+  };
   return {
     bounds,
-    certificate: () => credentials.material.certificate,
+    credentials,
     onChange: (listener) => void credentials.onChange(listener),
     close: () => credentials.close(),
     async listen(address, events) {
@@ -111,9 +127,7 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
         protocols: ALPN_PROTOCOLS,
         accept(stream, rawStream) {
           const { name, refusal } =
-            stream instanceof TLSSocket
-              ? checkClientCertificate(stream, clientCertificates)
-              : checkPlaintext(mode);
+            stream instanceof TLSSocket ? checkCertificate(stream) : checkPlaintext(mode);
           if (refusal === undefined) {
             pendingSlots.get(rawStream)?.release();
             events.accept(Object.assign(stream, { certificateName: name }));

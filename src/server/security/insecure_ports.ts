@@ -25,6 +25,6 @@ export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, log
   );
   if (exposed.length === 0) return;
   logger.warn(
-    `other machines can connect without TLS to ${exposed.join(', ')}: name certificates (--cert-file, --peer-cert-file), or say --insecure if the network is trusted; version 0.4 will refuse to start`,
+    `other machines can connect without TLS to ${exposed.join(', ')}: name certificates (--cert-file, --peer-cert-file), or say --insecure if the network is trusted`,
   );
 }

@@ -4,7 +4,6 @@
  * Invariant: both ends always present certificates. The operator must name a CA, because a public CA would
  * issue a certificate to anyone.
  */
-import type { X509Certificate } from 'node:crypto';
 import { checkPeerCertificate, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
 import type { SocketLayer } from '../../../transports/tcp.ts';
 import { TlsSockets } from '../../../transports/tls_sockets.ts';
@@ -18,8 +17,7 @@ import { TlsCredentials } from '../../tls/tls_credentials.ts';
 export interface PeerTls {
   /** Creates the TLS socket layer for one transport. */
   sockets(): SocketLayer;
-  /** Returns this node's current peer certificate. */
-  certificate(): X509Certificate | undefined;
+  readonly credentials: TlsCredentials;
   /**
    * Logs an error if peers would reject this node's certificate. Checks now and after each certificate
    * change.
@@ -52,11 +50,12 @@ export function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): 
   const rules: PeerCertificateRules = peerTls;
   return {
     sockets: () => new TlsSockets({ credentials, rules, allowsPlain: mode === 'both', ports }),
-    certificate: () => credentials.material.certificate,
+    credentials,
     checkOwnCertificate(id) {
       const check = (): void => {
-        const { certificate } = credentials.material;
-        const refusal = checkPeerCertificate({ certificate, invalid: undefined }, { id, places: [] }, rules);
+        const { certificate, revocations } = credentials.material;
+        const invalid = certificate && revocations.includes(certificate.raw) ? 'CERT_REVOKED' : undefined;
+        const refusal = checkPeerCertificate({ certificate, invalid }, { id, places: [] }, rules);
         if (refusal !== undefined)
           logger.error(`other nodes will refuse this node: ${refusal.message}`, { certificate: certFile });
       };

@@ -13,6 +13,8 @@ export interface ServerSecurity {
   readonly peerTls: PeerTls | undefined;
   /** Undefined if only simple tokens are used. */
   readonly jwt: JwtTokens | undefined;
+  /** Rereads certificates, authorities and revocation lists now. Logs failures instead of throwing. */
+  reload(): void;
   close(): void;
 }
 
@@ -27,12 +29,12 @@ export async function openSecurity(config: Config, ports: Ports, logger: Logger)
     for (const component of opened) component.close();
   };
   try {
-    return {
-      tls: track(openClientTls({ config, ports, logger })),
-      peerTls: track(openPeerTls(config, ports, logger)),
-      jwt: track(await openJwt(config, ports, logger)),
-      close,
+    const tls = track(openClientTls({ config, ports, logger }));
+    const peerTls = track(openPeerTls(config, ports, logger));
+    const reload = (): void => {
+      for (const part of [tls, peerTls]) part?.credentials?.reload();
     };
+    return { tls, peerTls, jwt: track(await openJwt(config, ports, logger)), reload, close };
   } catch (error) {
     close();
     throw error;
