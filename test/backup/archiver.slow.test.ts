@@ -3,7 +3,7 @@
  * several archivers is active.
  */
 import * as assert from 'uvu/assert';
-import { readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
+import { ArchiveLease, readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
 import { encryptionKeyOf } from '../../src/backup/archive/encryption_key.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
@@ -127,6 +127,60 @@ test('where the place overwrites objects against their condition, a lock in the 
     await until(() => two.archiver.state === 'archiving', 'the second to take over', WAIT_MS);
     await two.stop();
   });
+});
+
+test('archives only while it holds the lock and the lease when the place rejects conditional writes', async () => {
+  await withLab(1, async (lab) => {
+    const target = new MemoryTarget();
+    target.putIfAbsent = async () => Promise.reject(new KvError('INVALID_ARGUMENT', 'not implemented'));
+    let locks = 0;
+    // The first lock is lost before the lease is written.
+    const lock = async () => ({
+      signal: ++locks === 1 ? AbortSignal.abort() : new AbortController().signal,
+      release: async () => Promise.reject(new KvError('UNAVAILABLE', 'no leader')),
+    });
+    const locksAtWrites: number[] = [];
+    target.beforePut = (name) => {
+      if (/^(generations|parts)\//.test(name)) locksAtWrites.push(locks);
+    };
+    const running = startArchiver(target, new LabSource(lab), { lock });
+    await waitForCatchUp(lab, running, target);
+    await running.stop();
+    assert.is(locksAtWrites[0], 2);
+    assert.match(running.logger.messagesAt('warn').join(), /lacks conditional writes/);
+  });
+});
+
+test('lets one archiver start when two that share no lock write the same lease', async () => {
+  await withLab(1, async (lab) => {
+    const target = new MemoryTarget();
+    target.isConditional = false;
+    const lock = async () => ({ signal: new AbortController().signal, release: async () => undefined });
+    const both = [1, 2].map(() => startArchiver(target, new LabSource(lab), { lock }));
+    await until(() => both.some(({ archiver }) => archiver.state === 'standby'), 'one to stand by', WAIT_MS);
+    await waitForCatchUp(lab, both.find(({ archiver }) => archiver.state !== 'standby')!, target);
+    assert.is(both.filter(({ logger }) => logger.messagesAt('info').includes('archiving')).length, 1);
+    await Promise.all(both.map(({ stop }) => stop()));
+  });
+});
+
+test('renews the lease when old leases cannot be deleted', async () => {
+  const target = new MemoryTarget();
+  target.delete = async () => Promise.reject(new KvError('PERMISSION_DENIED', 'locked'));
+  const { clock } = testPorts;
+  const lease = new ArchiveLease({
+    target,
+    clock,
+    id: 'a',
+    holder: 'a',
+    ttlMs: 1,
+    onDamage: assert.unreachable,
+  });
+  for (let term = 1; term <= 5; term++) {
+    await lease.tryAcquire(true);
+    assert.ok(await lease.renew(undefined));
+    await lease.release(undefined);
+  }
 });
 
 test('a log that was cut before it was archived is a gap at once, and a new snapshot goes on after it', async () => {

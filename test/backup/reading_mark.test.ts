@@ -39,6 +39,13 @@ test('who may only read restores without a mark; other failures are told', async
   assert.is(await codeOf(markReading(target, snapshot, testPorts)), 'UNAVAILABLE');
 });
 
+test('ends a restore without an error when its mark cannot be deleted', async () => {
+  const target = new MemoryTarget();
+  target.delete = async () => Promise.reject(denied);
+  await (await markReading(target, snapshot, testPorts))();
+  assert.is(target.objects.size, 1);
+});
+
 test('a place is tried before anything is archived', async () => {
   const target = new MemoryTarget();
   assert.equal(await probeTarget(target, random), { isConditional: true, undeletable: undefined });

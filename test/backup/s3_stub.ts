@@ -4,7 +4,10 @@
  */
 import { createHash, createHmac } from 'node:crypto';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
+import type { Ports } from '../../src/ports.ts';
+import { realPorts } from '../../src/real_ports.ts';
 
 export const ACCESS_KEY = 'AKIDTEST';
 export const SECRET_KEY = 'secret/with+signs=';
@@ -13,13 +16,14 @@ export interface StubRequest {
   readonly method: string;
   /** The object key within the bucket. Empty for a list request. */
   readonly key: string;
+  readonly headers: IncomingMessage['headers'];
 }
 
 /**
  * The fault to inject into a request: none, an error response, or a dropped connection before or after the
  * request takes effect.
  */
-export type Fault = 'none' | 'refuse' | 'break' | 'break after';
+export type Fault = 'none' | 'refuse' | 'break' | 'break after' | readonly [status: number, code: string];
 
 interface StoredObject {
   readonly bytes: Buffer;
@@ -31,6 +35,21 @@ const hmac = (key: Buffer | string, text: string): Buffer => createHmac('sha256'
 const uriEncode = (text: string): string =>
   encodeURIComponent(text).replace(/[!'()*]/g, (sign) => `%${sign.charCodeAt(0).toString(16).toUpperCase()}`);
 
+/** Returns ports that skip retry backoffs but keep request timeouts. */
+export const portsWithoutBackoff = (): Ports => {
+  const ports = realPorts();
+  const { after } = ports.timers;
+  return {
+    ...ports,
+    timers: { ...ports.timers, after: (ms, run) => after(ms < 20_000 ? 0 : ms, run) },
+  };
+};
+
+interface TlsIdentity {
+  readonly cert: string;
+  readonly key: string;
+}
+
 export class S3Stub {
   readonly objects = new Map<string, StoredObject>();
   readonly requests: StubRequest[] = [];
@@ -40,17 +59,20 @@ export class S3Stub {
   pageSize = 1_000;
   sessionToken: string | undefined;
   readonly #server: Server;
+  readonly #scheme: string;
 
-  private constructor() {
-    this.#server = createServer((request, response) => {
+  private constructor(tls: TlsIdentity | undefined) {
+    this.#scheme = tls === undefined ? 'http' : 'https';
+    this.#server = tls === undefined ? createServer() : createTlsServer(tls);
+    this.#server.on('request', (request: IncomingMessage, response: ServerResponse) => {
       const chunks: Buffer[] = [];
       request.on('data', (chunk: Buffer) => chunks.push(chunk));
       request.on('end', () => this.#respond(request, Buffer.concat(chunks), response));
     });
   }
 
-  static async start(): Promise<S3Stub> {
-    const stub = new S3Stub();
+  static async start(tls?: TlsIdentity): Promise<S3Stub> {
+    const stub = new S3Stub(tls);
     await new Promise<void>((resolve) => stub.#server.listen(0, '127.0.0.1', resolve));
     return stub;
   }
@@ -60,9 +82,10 @@ export class S3Stub {
     return {
       AWS_ACCESS_KEY_ID: ACCESS_KEY,
       AWS_SECRET_ACCESS_KEY: SECRET_KEY,
-      AWS_ENDPOINT_URL_S3: `http://127.0.0.1:${port}`,
+      AWS_ENDPOINT_URL_S3: `${this.#scheme}://127.0.0.1:${port}`,
       // Ignore the AWS configuration of the local user.
       HOME: '/nonexistent',
+      AWS_EC2_METADATA_DISABLED: 'true',
     };
   }
 
@@ -79,12 +102,17 @@ export class S3Stub {
     const refuse = (status: number, code: string): void => {
       response.writeHead(status).end(`<Error><Code>${code}</Code><Message>as told</Message></Error>`);
     };
-    const problem = signatureProblem(request, url, body);
+    const problem = signatureProblem(request, url, body, 's3');
     if (problem !== undefined) return refuse(403, problem);
     if (request.headers['x-amz-security-token'] !== this.sessionToken) return refuse(403, 'InvalidToken');
     if (bucket !== 'bucket') return refuse(404, 'NoSuchBucket');
-    this.requests.push({ method, key });
-    const fault = this.fault({ method, key });
+    const { headers } = request;
+    const md5 = headers['content-md5'];
+    if (md5 !== undefined && md5 !== createHash('md5').update(body).digest('base64'))
+      return refuse(400, 'BadDigest');
+    this.requests.push({ method, key, headers });
+    const fault = this.fault({ method, key, headers });
+    if (typeof fault !== 'string') return refuse(...fault);
     if (fault === 'refuse') return refuse(503, 'SlowDown');
     if (fault === 'break') return void request.socket.destroy();
     if (method === 'PUT') {
@@ -125,24 +153,29 @@ export class S3Stub {
  * Verifies AWS Signature Version 4 as specified. Returns an S3 error code, or undefined if the signature is
  * valid.
  */
-function signatureProblem(request: IncomingMessage, url: URL, body: Buffer): string | undefined {
+export function signatureProblem(
+  request: IncomingMessage,
+  url: URL,
+  body: Buffer,
+  service: string,
+): string | undefined {
   const { authorization = '' } = request.headers;
   const match =
-    /^AWS4-HMAC-SHA256 Credential=([^/]+)\/(\d{8})\/([^/]+)\/s3\/aws4_request, SignedHeaders=([^,]+), Signature=([0-9a-f]{64})$/.exec(
+    /^AWS4-HMAC-SHA256 Credential=([^/]+)\/(\d{8})\/([^/]+)\/\w+\/aws4_request, SignedHeaders=([^,]+), Signature=([0-9a-f]{64})$/.exec(
       authorization,
     );
   if (match === null) return 'AccessDenied';
   const [, id, day = '', region = '', names = '', signature] = match;
   if (id !== ACCESS_KEY) return 'InvalidAccessKeyId';
-  const claimed = String(request.headers['x-amz-content-sha256']);
+  const claimed = service === 's3' ? String(request.headers['x-amz-content-sha256']) : hash(body);
   if (claimed !== hash(body)) return 'XAmzContentSHA256Mismatch';
   const query = [...url.searchParams].map(([name, value]) => `${uriEncode(name)}=${uriEncode(value)}`).sort();
   const headers = names.split(';').map((name) => `${name}:${String(request.headers[name]).trim()}\n`);
   const path = url.pathname.split('/').map((part) => uriEncode(decodeURIComponent(part)));
   const canonical = [request.method, path.join('/'), query.join('&'), headers.join(''), names, claimed];
   const date = String(request.headers['x-amz-date']);
-  const scope = `${day}/${region}/s3/aws4_request`;
+  const scope = `${day}/${region}/${service}/aws4_request`;
   const text = ['AWS4-HMAC-SHA256', date, scope, hash(canonical.join('\n'))].join('\n');
-  const key = hmac(hmac(hmac(hmac(`AWS4${SECRET_KEY}`, day), region), 's3'), 'aws4_request');
+  const key = hmac(hmac(hmac(hmac(`AWS4${SECRET_KEY}`, day), region), service), 'aws4_request');
   return hmac(key, text).toString('hex') === signature ? undefined : 'SignatureDoesNotMatch';
 }

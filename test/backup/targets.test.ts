@@ -1,30 +1,22 @@
 /** Tests the archive targets: a local directory, and S3 against a strict stub. */
 import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { type FileHandle, open as openFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
+import { probeTarget } from '../../src/backup/archiver/probe_target.ts';
 import { openTarget, parseS3Url } from '../../src/backup/targets/open_target.ts';
-import type { Ports } from '../../src/ports.ts';
+import { issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ACCESS_KEY, S3Stub, SECRET_KEY } from './s3_stub.ts';
+import { ACCESS_KEY, portsWithoutBackoff, S3Stub, SECRET_KEY } from './s3_stub.ts';
 import { checkTarget, listNames } from './target_conformance.ts';
 
 const bytes = Buffer.from('content');
-
-/** Returns ports that skip retry backoffs but keep request timeouts. */
-const portsWithoutBackoff = (): Ports => {
-  const ports = realPorts();
-  const { after } = ports.timers;
-  return {
-    ...ports,
-    timers: { ...ports.timers, after: (ms, run) => after(ms < 20_000 ? 0 : ms, run) },
-  };
-};
 
 async function withTempDirectory(use: (path: string) => Promise<void>): Promise<void> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-archive-'));
@@ -56,6 +48,29 @@ test('a directory keeps what every place must keep, readable by its owner only',
     assert.equal(readdirSync(join(root, 'unfinished')), []);
     target.close();
     assert.is((await failureOf(target.get('c/empty'))).code, 'CANCELLED');
+  }));
+
+test('writes to a directory on Windows, where the fsync of a directory fails', () =>
+  withTempDirectory(async (path) => {
+    const sample = await openFile(path);
+    const handles: FileHandle = Object.getPrototypeOf(sample);
+    await sample.close();
+    const [{ sync }, { platform }] = [handles, process];
+    handles.sync = async function (this: FileHandle) {
+      if ((await this.stat()).isDirectory()) throw Object.assign(new Error('fsync'), { code: 'EPERM' });
+      return sync.call(this);
+    };
+    try {
+      const target = await openTarget(join(path, 'a'), { ports: realPorts(), env: {}, create: true });
+      Object.defineProperty(process, 'platform', { value: 'linux' });
+      assert.is((await failureOf(target.put('a/b/two', bytes))).code, 'PERMISSION_DENIED');
+      await target.delete('a/b/two');
+      Object.defineProperty(process, 'platform', { value: 'win32' });
+      await checkTarget(target);
+    } finally {
+      handles.sync = sync;
+      Object.defineProperty(process, 'platform', { value: platform });
+    }
   }));
 
 test('a directory that is not there is an error, and no empty archive', () =>
@@ -117,6 +132,87 @@ test('what passes is tried again; an answer that was lost does not turn a succes
     const waiting = failureOf(target.get('a'));
     target.close();
     assert.is((await waiting).code, 'CANCELLED');
+  }));
+
+test('retries when the store reports a timeout, throttling or a body damaged in transit', () =>
+  withStub(async (stub, target) => {
+    const codes = [
+      'RequestTimeout',
+      'IncompleteBody',
+      'BadDigest',
+      'XAmzContentSHA256Mismatch',
+      'Throttling',
+    ];
+    const transient = [
+      ...codes.map((code) => [400, code] as const),
+      [408, ''],
+      [409, 'OperationAborted'],
+    ] as const;
+    for (const fault of transient) {
+      const faults = [fault];
+      stub.fault = () => faults.pop() ?? 'none';
+      await target.put(`after${fault.join('')}`, bytes);
+    }
+    assert.is(stub.objects.size, transient.length);
+    stub.requests.length = 0;
+    stub.fault = () => [400, 'InvalidArgument'];
+    assert.is((await failureOf(target.put('a', bytes))).code, 'INVALID_ARGUMENT');
+    assert.is(stub.requests.length, 1);
+  }));
+
+test('writes to a bucket with Object Lock, and reports its refusal to delete', () =>
+  withStub(async (stub, target) => {
+    stub.fault = ({ method, headers }) =>
+      method === 'PUT' && headers['content-md5'] === undefined ? [400, 'InvalidRequest'] : 'none';
+    await checkTarget(target);
+    stub.fault = ({ method }) => (method === 'DELETE' ? [400, 'ObjectLocked'] : 'none');
+    assert.match((await probeTarget(target, realPorts().random)).undeletable ?? '', /ObjectLocked/);
+  }));
+
+test('finds no conditional writes when the store rejects If-None-Match', () =>
+  withStub(async (stub, target) => {
+    const { random } = realPorts();
+    for (const fault of [
+      [501, 'NotImplemented'],
+      [400, 'InvalidArgument'],
+    ] as const) {
+      stub.fault = ({ headers }) => ('if-none-match' in headers ? fault : 'none');
+      assert.equal(await probeTarget(target, random), { isConditional: false, undeletable: undefined });
+      assert.is((await failureOf(target.putIfAbsent('a', bytes))).code, 'INVALID_ARGUMENT');
+      assert.is(stub.objects.size, 0);
+    }
+    stub.fault = () => [400, 'InvalidRequest'];
+    assert.match((await failureOf(probeTarget(target, random))).message, /InvalidRequest/);
+    stub.fault = ({ headers }) => ('if-none-match' in headers ? 'refuse' : 'none');
+    assert.is((await failureOf(probeTarget(target, random))).code, 'UNAVAILABLE', 'an outage proves nothing');
+  }));
+
+test('trusts the authorities of AWS_CA_BUNDLE or ca_bundle, and no others', () =>
+  withTempDirectory(async (home) => {
+    const nowMs = Date.now();
+    const ca = makeAuthority({ name: 'store', nowMs });
+    const own = issueCertificate(ca, { commonName: 's3', usage: 'node', hosts: ['127.0.0.1'], nowMs });
+    writeFileSync(join(home, 'ca'), ca.certificatePem);
+    writeFileSync(join(home, 'other'), makeAuthority({ name: 'other', nowMs }).certificatePem);
+    writeFileSync(join(home, 'config'), `[default]\nca_bundle = ${join(home, 'ca')}\n`);
+    const stub = await S3Stub.start({ cert: own.certificatePem, key: own.keyPem });
+    const put = async (env: Record<string, string>): Promise<void> =>
+      (await openTarget('s3://bucket', { ports: portsWithoutBackoff(), env: { ...stub.env, ...env } })).put(
+        'a',
+        bytes,
+      );
+    try {
+      await put({ AWS_CA_BUNDLE: join(home, 'ca') });
+      await put({ AWS_CONFIG_FILE: join(home, 'config') });
+      for (const env of [
+        {},
+        ...['other', 'config', 'missing'].map((name) => ({ AWS_CA_BUNDLE: join(home, name) })),
+      ])
+        assert.match((await failureOf(put(env))).message, /AWS_CA_BUNDLE/);
+      assert.is(stub.requests.length, 2);
+    } finally {
+      await stub.stop();
+    }
   }));
 
 test('wrong keys, a wrong bucket and a wrong token are refused at once, and say so without secrets', () =>

@@ -12,7 +12,7 @@ import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { Clock } from '../../ports.ts';
 import { LEASES, leaseName, parseLeaseTerm } from './archive_format.ts';
-import type { ArchiveTarget } from './archive_target.ts';
+import { type ArchiveTarget, deleteIfAllowed } from './archive_target.ts';
 import { encodeChecked, readChecked } from './checked_json.ts';
 
 /** How many of the most recent lease objects are retained. */
@@ -116,8 +116,9 @@ export class ArchiveLease {
   /**
    * Acquires the lease if it is free and returns undefined. Otherwise returns the holder's status. The caller
    * must poll, because a dead holder is detected only across repeated calls.
+   * @param isConditional If false, another archiver may acquire the same term. `renew` finds that out.
    */
-  async tryAcquire(): Promise<ArchiveStatus | undefined> {
+  async tryAcquire(isConditional: boolean): Promise<ArchiveStatus | undefined> {
     const { target, clock, ttlMs } = this.#options;
     const newest = await readArchiveStatus(target);
     if (newest !== undefined && !newest.released) {
@@ -129,9 +130,10 @@ export class ArchiveLease {
     const term = (newest?.term ?? 0) + 1;
     this.#progress = undefined;
     this.#damage = newest?.damage ?? this.#damage;
-    const acquired = await target.putIfAbsent(leaseName(term), this.#encode(term, false, newest?.progress));
-    // Another archiver won the race. The next call examines its lease.
-    if (!acquired) {
+    const bytes = this.#encode(term, false, newest?.progress);
+    if (!isConditional) await target.put(leaseName(term), bytes);
+    else if (!(await target.putIfAbsent(leaseName(term), bytes))) {
+      // Another archiver won the race. The next call examines its lease.
       const other = newest ?? (await readArchiveStatus(target));
       if (other !== undefined) return other;
       throw new KvError('UNAVAILABLE', 'the lease of the archive is changing hands');
@@ -156,7 +158,12 @@ export class ArchiveLease {
     if (this.#term !== held) return false;
     if (typeof own === 'string') onDamage(`${leaseName(held)} is ${own}`);
     await target.put(leaseName(held), this.#encode(held, false, progress));
-    for (const term of terms) if (term + RETAINED_TERMS <= this.#term) await target.delete(leaseName(term));
+    for (const term of terms)
+      if (
+        term + RETAINED_TERMS <= this.#term &&
+        (await deleteIfAllowed(target, leaseName(term))) !== undefined
+      )
+        break;
     return true;
   }
 

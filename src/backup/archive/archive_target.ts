@@ -8,6 +8,8 @@
  * - Calls reject with a KvError that names the object: UNAVAILABLE or TIMEOUT (both retryable), NO_SPACE,
  *   PERMISSION_DENIED, INVALID_ARGUMENT, CANCELLED, or CORRUPT if the disk cannot read it.
  */
+import { KvError } from '../../errors.ts';
+
 export interface ArchiveObject {
   readonly name: string;
   readonly sizeBytes: number;
@@ -24,7 +26,10 @@ export interface ArchiveTarget {
   get(name: string, range?: ObjectRange): Promise<Uint8Array | undefined>;
   /** Writes or replaces an object. */
   put(name: string, bytes: Uint8Array): Promise<void>;
-  /** Returns false and writes nothing if the object already exists. */
+  /**
+   * Returns false and writes nothing if the object already exists. An object store without conditional
+   * writes overwrites it, or rejects the call with INVALID_ARGUMENT.
+   */
   putIfAbsent(name: string, bytes: Uint8Array): Promise<boolean>;
   /** Succeeds even if the object does not exist. */
   delete(name: string): Promise<void>;
@@ -40,3 +45,14 @@ export interface ObjectRange {
 
 /** The details of a target's errors, which tell them from a node's errors with the same code. */
 export const OF_TARGET = { source: 'archive' } as const;
+
+/** Deletes an object. Returns the reason if the target forbids that, as a write-once bucket does. */
+export async function deleteIfAllowed(target: ArchiveTarget, name: string): Promise<string | undefined> {
+  try {
+    await target.delete(name);
+    return undefined;
+  } catch (error) {
+    if (!(error instanceof KvError) || error.code !== 'PERMISSION_DENIED') throw error;
+    return error.message;
+  }
+}

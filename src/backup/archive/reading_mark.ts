@@ -7,7 +7,7 @@
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import { type ArchivedSnapshot, readerName } from './archive_format.ts';
-import type { ArchiveTarget } from './archive_target.ts';
+import { type ArchiveTarget, deleteIfAllowed } from './archive_target.ts';
 
 /** The lifetime of a marker, measured from the storage system's modification time. */
 export const READER_MARK_TTL_MS = 60 * 60_000;
@@ -36,6 +36,6 @@ export async function markReading(
   const timer = ports.timers.every(RENEW_MS, () => void write().catch(() => undefined));
   return async () => {
     timer.cancel();
-    await target.delete(name);
+    await deleteIfAllowed(target, name);
   };
 }

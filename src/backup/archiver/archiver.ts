@@ -18,6 +18,8 @@ import { pause } from './pause.ts';
 import { probeTarget } from './probe_target.ts';
 
 const RETRY_MS = 2_000;
+/** Without conditional writes: how long a rival's write of the same lease may take to arrive. */
+const LEASE_SETTLE_MS = 2_000;
 const CLOCK_CHECK_MS = 1_000;
 /** The grace period for requests in flight when the archiver stops. */
 const STOP_GRACE_MS = 20_000;
@@ -118,7 +120,7 @@ export class Archiver {
         const { isConditional, undeletable } = await probeTarget(target, ports.random);
         if (!isConditional)
           logger.warn(
-            'the place of the backup overwrites objects against their condition: a lock in the cluster keeps archivers apart',
+            'the place of the backup lacks conditional writes: a lock in the cluster keeps its archivers apart, but not those of other clusters',
           );
         if (undeletable !== undefined)
           logger.warn('nothing can be deleted from the backup: it grows without end', {
@@ -139,7 +141,7 @@ export class Archiver {
     let heldLock: HeldLock | undefined;
     try {
       if (!isConditional) heldLock = await lock(signal);
-      const other = await this.#lease.tryAcquire();
+      const other = await this.#lease.tryAcquire(isConditional);
       if (other !== undefined) {
         if (this.#state !== 'standby')
           logger.info('standing by: another archiver holds the lease', {
@@ -151,6 +153,11 @@ export class Archiver {
         await pause(ports, leaseTtlMs / 4, signal);
         return;
       }
+      if (!isConditional) {
+        // Of two archivers that wrote the same term, the later one keeps it.
+        await pause(ports, LEASE_SETTLE_MS, signal);
+        if (!(await this.#lease.renew(undefined))) return;
+      }
       this.#lastProblem = '';
       logger.info('archiving', { term: this.#lease.term });
       await this.#archive(heldLock, signal);
@@ -160,7 +167,8 @@ export class Archiver {
       this.#logProblem('archiving is interrupted', error);
       await pause(ports, RETRY_MS, signal);
     } finally {
-      await heldLock?.release();
+      // A lock that cannot be released expires.
+      await heldLock?.release().catch((error) => logger.warn('the lock cannot be released', { error }));
     }
   }
 
@@ -196,8 +204,7 @@ export class Archiver {
     const { ports, logger, leaseTtlMs } = this.#options;
     const sessionAbort = new AbortController();
     const stopSession = (): void => sessionAbort.abort();
-    heldLock?.signal.addEventListener('abort', stopSession, { once: true });
-    const stopSignal = AbortSignal.any([signal, sessionAbort.signal]);
+    const stopSignal = AbortSignal.any([signal, sessionAbort.signal, heldLock?.signal ?? signal]);
     const holdsLease = async (): Promise<boolean> => {
       if (this.#lease.term > 0 && (await this.#lease.renew(this.progress))) return true;
       logger.warn('another archiver has taken the lease');

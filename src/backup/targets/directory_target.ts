@@ -236,12 +236,9 @@ async function linkIfAbsent(from: string, to: string, bytes: Uint8Array): Promis
 }
 
 async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r').catch((error) => {
-    // Windows cannot open a directory.
-    if (['EISDIR', 'EPERM'].includes(codeOf(error))) return undefined;
-    throw error;
-  });
-  if (directory === undefined) return;
+  // Windows cannot sync a directory, and NTFS journals directory changes anyway.
+  if (process.platform === 'win32') return;
+  const directory = await open(path, 'r');
   try {
     await directory.sync();
   } catch (error) {

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { ArchiveTarget } from '../archive/archive_target.ts';
-import type { Environment } from './credential_types.ts';
+import type { Environment } from './aws_settings.ts';
 import { DirectoryTarget } from './directory_target.ts';
 
 /** Relative paths that are more likely meant as something else. A leading `./` selects the directory. */

@@ -11,6 +11,15 @@ export interface ListedPage {
 
 const ENTITIES: Readonly<Record<string, string>> = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" };
 
+/** Error codes of transient failures that come with a status below 500. */
+const TRANSIENT_CODES =
+  /^(RequestTimeout|IncompleteBody|BadDigest|XAmzContentSHA256Mismatch|OperationAborted|SlowDown|Throttl|RequestLimitExceeded)/;
+/** Error codes for credentials that have expired or were rotated. */
+const STALE_CREDENTIALS_CODES = /^(ExpiredToken|TokenRefreshRequired|InvalidToken|InvalidAccessKeyId)$/;
+
+export const hasStaleCredentials = (xml: string): boolean =>
+  STALE_CREDENTIALS_CODES.test(elementText(xml, 'Code') ?? '');
+
 /** Returns the text of the first element named `tag`, or undefined if there is none. */
 export const elementText = (xml: string, tag: string): string | undefined =>
   new RegExp(`<${tag}>([^<]*)</${tag}>`)
@@ -53,7 +62,10 @@ export function s3Error(what: string, status: number, xml: string, region: strin
   if (code === 'QuotaExceeded' || status === 507) return new KvError('NO_SPACE', message, options);
   if (status === 301 || status === 307 || code === 'AuthorizationHeaderMalformed')
     return new KvError('CONFIG_INVALID', `${message}; is the region ${region} right (AWS_REGION)?`, options);
-  if (status === 401 || status === 403) return new KvError('PERMISSION_DENIED', message, options);
-  if (status === 429 || status >= 500) return new KvError('UNAVAILABLE', message, options);
+  // 501 means that the store lacks a feature.
+  if (status === 408 || status === 429 || (status >= 500 && status !== 501) || TRANSIENT_CODES.test(code))
+    return new KvError('UNAVAILABLE', message, options);
+  if (status === 401 || status === 403 || hasStaleCredentials(xml) || /ObjectLocked|WORM/.test(summary))
+    return new KvError('PERMISSION_DENIED', message, options);
   return new KvError('INVALID_ARGUMENT', message);
 }

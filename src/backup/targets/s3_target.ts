@@ -6,15 +6,16 @@
  * - Transient failures are retried with exponential backoff for about ten seconds, then thrown to the caller.
  * - Names use only characters that all stores sign identically.
  */
-import { createHash } from 'node:crypto';
-import { AwsV4Signer } from 'aws4fetch';
-import { isError, KvError } from '../../errors.ts';
+import { createHash, getFips } from 'node:crypto';
+import { setMaxListeners } from 'node:events';
+import { KvError, messageOf } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
-import type { Environment } from './credential_types.ts';
-import { CredentialSource, endpointOf, regionOf } from './s3_credentials.ts';
-import { parseListing, s3Error } from './s3_responses.ts';
+import { authoritiesOf, awsHost, type Environment, endpointOf, regionOf } from './aws_settings.ts';
+import { exchange, type HttpRequest, type HttpResponse, signRequest } from './http_exchange.ts';
+import { CredentialSource } from './s3_credentials.ts';
+import { hasStaleCredentials, parseListing, s3Error } from './s3_responses.ts';
 
 const MAX_ATTEMPTS = 7;
 const BASE_BACKOFF_MS = 100;
@@ -45,9 +46,7 @@ interface S3Request {
   readonly accepted?: ReadonlySet<number>;
 }
 
-interface S3Response {
-  readonly status: number;
-  readonly bytes: Uint8Array;
+interface S3Response extends HttpResponse {
   /** True if the request was retried, so an earlier attempt may have taken effect. */
   readonly wasRetried: boolean;
 }
@@ -61,6 +60,7 @@ export class S3Target implements ArchiveTarget {
   readonly #region: string;
   readonly #base: string;
   readonly #credentials: CredentialSource;
+  readonly #send: (request: HttpRequest) => Promise<HttpResponse>;
   readonly #ports: Ports;
   readonly #closing = new AbortController();
 
@@ -69,8 +69,13 @@ export class S3Target implements ArchiveTarget {
     const { bucket, root } = location;
     this.#location = location;
     this.#region = regionOf(env);
-    this.#base = bucketUrl(bucket, this.#region, endpointOf(env));
-    this.#credentials = new CredentialSource(env, ports.clock);
+    this.#base = bucketUrl(bucket, this.#region, endpointOf(env, 'S3'));
+    const { signal } = this.#closing;
+    // Each request in flight listens.
+    setMaxListeners(0, signal);
+    const connection = { timers: ports.timers, ca: authoritiesOf(env), signal };
+    this.#send = (request) => exchange(request, connection);
+    this.#credentials = new CredentialSource({ env, clock: ports.clock, signal, send: this.#send });
     this.#ports = ports;
     this.displayName = `s3://${bucket}/${root}`;
   }
@@ -84,7 +89,7 @@ export class S3Target implements ArchiveTarget {
         ...(next !== '' && { 'continuation-token': next }),
       };
       const { bytes } = await this.#requestWithRetry({ method: 'GET', query, expectedBytes: LIST_BYTES });
-      const page = parseListing(Buffer.from(bytes).toString(), root);
+      const page = parseListing(bytes.toString(), root);
       yield* page.objects;
       next = page.next;
     }
@@ -141,61 +146,44 @@ export class S3Target implements ArchiveTarget {
 
   async #requestWithRetry(request: S3Request): Promise<S3Response> {
     const what = `${this.displayName}${request.name ?? ''}`;
+    let hasRenewed = false;
     for (let attempt = 1; ; attempt++) {
       let problem: KvError;
       try {
         const { status, bytes } = await this.#attempt(request);
         if ((status >= 200 && status < 300) || request.accepted?.has(status) === true)
           return { status, bytes, wasRetried: attempt > 1 };
-        problem = s3Error(what, status, Buffer.from(bytes).toString(), this.#region);
+        const xml = bytes.toString();
+        if (!hasRenewed && hasStaleCredentials(xml)) {
+          hasRenewed = true;
+          this.#credentials.expire();
+          continue;
+        }
+        problem = s3Error(what, status, xml, this.#region);
       } catch (error) {
         if (this.#closing.signal.aborted) throw new KvError('CANCELLED', `${this.displayName} is closed`);
-        if (error instanceof KvError) throw error;
-        problem = new KvError('UNAVAILABLE', `${what}: ${reasonOf(error)}`, {
-          cause: error,
-          details: OF_TARGET,
-        });
+        problem =
+          error instanceof KvError
+            ? error
+            : new KvError('UNAVAILABLE', `${what}: ${messageOf(error)}`, {
+                cause: error,
+                details: OF_TARGET,
+              });
       }
-      if (problem.code !== 'UNAVAILABLE' || attempt === MAX_ATTEMPTS) throw problem;
+      if (problem.code !== 'UNAVAILABLE' || attempt >= MAX_ATTEMPTS) throw problem;
       const pauseMs = Math.min(MAX_BACKOFF_MS, BASE_BACKOFF_MS * 2 ** attempt);
       await this.#pause(pauseMs * (0.5 + this.#ports.random.next() / 2));
     }
   }
 
-  async #attempt({ method, name, query, headers, body, expectedBytes }: S3Request): Promise<{
-    readonly status: number;
-    readonly bytes: Uint8Array;
-  }> {
-    const controller = new AbortController();
-    const stop = (): void => controller.abort(new Error('no answer in time'));
-    const { signal } = controller;
-    // Avoid `AbortSignal.any`, which would leak memory per request for the lifetime of this target.
-    this.#closing.signal.addEventListener('abort', stop);
-    if (this.#closing.signal.aborted) stop();
-    const sizeBytes = expectedBytes + (body?.length ?? 0);
-    const timer = this.#ports.timers.after(ATTEMPT_TIMEOUT_MS + sizeBytes / SLOWEST_BYTES_PER_MS, stop);
-    try {
-      const credentials = await this.#credentials.get(signal);
-      const url = new URL(name === undefined ? this.#base : `${this.#base}${this.#location.root}${name}`);
-      for (const [key, value] of Object.entries(query ?? {})) url.searchParams.set(key, value);
-      const sha256 = createHash('sha256')
-        .update(body ?? '')
-        .digest('hex');
-      const signer = new AwsV4Signer({
-        ...{ ...credentials, method, url: url.toString(), service: 's3', region: this.#region },
-        headers: { ...headers, 'x-amz-content-sha256': sha256 },
-        datetime: new Date(this.#ports.clock.wallMs()).toISOString().replace(/[:-]|\.\d{3}/g, ''),
-      });
-      const signed = await signer.sign();
-      const response = await fetch(signed.url, {
-        ...{ method, headers: signed.headers, signal, redirect: 'manual' },
-        ...(body !== undefined && { body }),
-      });
-      return { status: response.status, bytes: new Uint8Array(await response.arrayBuffer()) };
-    } finally {
-      timer.cancel();
-      this.#closing.signal.removeEventListener('abort', stop);
-    }
+  async #attempt({ method, name, query, headers, body, expectedBytes }: S3Request): Promise<HttpResponse> {
+    const credentials = await this.#credentials.get();
+    const url = new URL(name === undefined ? this.#base : `${this.#base}${this.#location.root}${name}`);
+    for (const [key, value] of Object.entries(query ?? {})) url.searchParams.set(key, value);
+    const timeoutMs = ATTEMPT_TIMEOUT_MS + (expectedBytes + (body?.length ?? 0)) / SLOWEST_BYTES_PER_MS;
+    const request = { method, url, headers: { ...headers, ...checksumHeaders(body) }, body, timeoutMs };
+    const scope = { service: 's3', region: this.#region, nowMs: this.#ports.clock.wallMs() };
+    return this.#send(await signRequest(request, credentials, scope));
   }
 
   async #pause(ms: number): Promise<void> {
@@ -217,12 +205,20 @@ export class S3Target implements ArchiveTarget {
  */
 function bucketUrl(bucket: string, region: string, endpoint: URL | undefined): string {
   if (endpoint !== undefined) return `${endpoint.toString().replace(/\/+$/, '')}/${bucket}/`;
-  const host = `s3.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
+  const host = awsHost('s3', region);
   return bucket.includes('.') ? `https://${host}/${bucket}/` : `https://${bucket}.${host}/`;
 }
 
-/** Prefers the error's cause, because `fetch` itself reports only "fetch failed". */
-function reasonOf(error: unknown): string {
-  if (!isError(error)) return String(error);
-  return isError(error.cause) ? error.cause.message || String(error.cause) : error.message;
+/**
+ * A bucket with Object Lock demands a checksum besides the signed hash. All stores accept Content-MD5, but
+ * FIPS mode has no MD5.
+ */
+function checksumHeaders(body: Uint8Array | undefined): Record<string, string> {
+  const sha256 = createHash('sha256')
+    .update(body ?? '')
+    .digest();
+  const signed = { 'x-amz-content-sha256': sha256.toString('hex') };
+  if (body === undefined) return signed;
+  if (getFips()) return { ...signed, 'x-amz-checksum-sha256': sha256.toString('base64') };
+  return { ...signed, 'content-md5': createHash('md5').update(body).digest('base64') };
 }

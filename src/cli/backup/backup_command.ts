@@ -33,7 +33,7 @@ export function addBackupCommands(program: Command): void {
       'after',
       `
 Where rights are enforced it takes the action backup (--user).
-Credentials for object stores: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL_S3, or the files in ~/.aws.
+Credentials for object stores: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL_S3, AWS_CA_BUNDLE, or a profile in ~/.aws.
 
 Examples:
   kvorum backup start --to /mnt/backup/kvorum
