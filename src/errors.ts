@@ -5,6 +5,7 @@
  * - A code never changes its meaning or its wire number.
  * - `retryable` means that the same call may succeed later without intervention.
  * - `maybeApplied` means that a failed write may still have taken effect.
+ * - A message is short, whatever input it quotes, because it goes into responses, logs and traces.
  */
 
 /** code -> [wire number, retryable]. Numbers are never reused. */
@@ -111,12 +112,22 @@ export class KvError extends Error {
   readonly details: Readonly<Record<string, string | number | boolean>>;
 
   constructor(code: ErrorCode, message: string, options: KvErrorOptions = {}) {
-    super(message, options.cause === undefined ? undefined : { cause: options.cause });
+    super(shortened(message), options.cause === undefined ? undefined : { cause: options.cause });
     this.code = code;
     this.retryable = ERROR_CODES[code][1];
     this.maybeApplied = options.maybeApplied ?? false;
     this.details = options.details ?? {};
   }
+}
+
+const MAX_MESSAGE_LENGTH = 4_000;
+
+/** Cuts the middle out of a long message: its start names the problem, and its end the remedy. */
+export function shortened(message: string, maxLength = MAX_MESSAGE_LENGTH): string {
+  // A program in JavaScript may leave the message out.
+  if (typeof message !== 'string' || message.length <= maxLength) return message;
+  const kept = Math.floor((maxLength - 3) / 2);
+  return `${message.slice(0, kept)}...${message.slice(-kept)}`.toWellFormed();
 }
 
 const codesByNumber = new Map<number, ErrorCode>(

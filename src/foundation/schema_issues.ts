@@ -7,17 +7,21 @@ const MAX_EXCERPT_LENGTH = 200;
 export function describeIssue(issue: z.core.$ZodIssue, input: unknown, rootName: string): string {
   let actual: unknown = input;
   for (const step of issue.path) actual = (actual as Record<PropertyKey, unknown> | undefined)?.[step];
-  const name = issue.path.map(String).join('.') || rootName;
-  if (issue.code === 'unrecognized_keys') return `${name} has no ${issue.keys.join(', ')}`;
+  const name = clip(issue.path.map(String).join('.'), MAX_EXCERPT_LENGTH) || rootName;
+  if (issue.code === 'unrecognized_keys')
+    return `${name} has no ${clip(issue.keys.join(', '), MAX_EXCERPT_LENGTH)}`;
   return `${name} is ${showValue(actual)}, allowed: ${describeAllowed(issue)}`;
 }
 
 /** Formats a value for an error message, as truncated JSON where possible. */
-function showValue(value: unknown): string {
+export function showValue(value: unknown): string {
   if (typeof value === 'number' || typeof value === 'bigint') return String(value);
   let text: string | undefined;
   try {
-    text = JSON.stringify(value);
+    // Clip before copying: the value may be a whole request.
+    text = JSON.stringify(value, (_, part: unknown) =>
+      typeof part === 'string' ? part.slice(0, MAX_EXCERPT_LENGTH) : part,
+    );
   } catch {
     // The value is circular, contains a BigInt or is nested too deeply. The caller reports the actual
     // problem.

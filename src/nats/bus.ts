@@ -46,8 +46,8 @@ export interface Bus {
   /** Maximum message size, including headers. */
   readonly maxPayloadBytes: number;
   /**
-   * Publishes a message. The bus owns `data` until the next event loop turn.
-   * REQUIRES: the message fits in `maxPayloadBytes`.
+   * Publishes a message, and never throws: one that exceeds `maxPayloadBytes` is lost. The bus owns `data`
+   * until the next event loop turn.
    */
   publish(subject: string, data: Uint8Array, options?: PublishOptions): void;
   /** Resolves when the server has read all earlier messages or the connection is lost. */

@@ -85,13 +85,19 @@ export class NatsBus implements Bus {
 
   publish(subject: string, data: Uint8Array, { reply, headers }: PublishOptions = {}): void {
     if (!this.#connected || this.#connection === undefined) return;
-    const options: { reply?: string; headers?: MsgHdrs } = {};
-    if (reply !== undefined) options.reply = reply;
-    if (headers !== undefined && this.#headers !== undefined) {
-      options.headers = this.#headers();
-      for (const [name, value] of Object.entries(headers)) options.headers.set(name, value);
+    try {
+      const options: { reply?: string; headers?: MsgHdrs } = {};
+      if (reply !== undefined) options.reply = reply;
+      if (headers !== undefined && this.#headers !== undefined) {
+        options.headers = this.#headers();
+        for (const [name, value] of Object.entries(headers)) options.headers.set(name, value);
+      }
+      this.#connection.publish(subject, data, options);
+    } catch (error) {
+      // The library refuses a message that is too long, or any while it closes. NATS may lose a message, so
+      // every caller copes with that; none expects an exception.
+      this.#fail(error);
     }
-    this.#connection.publish(subject, data, options);
   }
 
   async flush(): Promise<void> {

@@ -16,13 +16,20 @@ export interface Subjects {
 
 /** Matches the subjects of all Kvorum clusters and NATS system subjects. */
 const RESERVED = /^(kvorum\.|\$)/;
+/** A NATS server disconnects a node whose protocol line, with two subjects in it, exceeds 4 KiB. */
+const MAX_INBOX_BYTES = 2_048;
 
 /**
  * Whether `reply` is a safe subject for responding to a client. Responses use the node's NATS permissions, so
  * a peer or system subject would let the client impersonate the node.
  */
 export function isInbox(reply: string | undefined): reply is string {
-  return reply !== undefined && reply !== '' && !RESERVED.test(reply);
+  return (
+    reply !== undefined &&
+    reply !== '' &&
+    Buffer.byteLength(reply) <= MAX_INBOX_BYTES &&
+    !RESERVED.test(reply)
+  );
 }
 
 export function subjectsOf(cluster: string): Subjects {

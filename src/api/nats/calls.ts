@@ -22,7 +22,7 @@ import { OPCODE_BY_CALL } from './call_names.ts';
 import { Endpoint } from './endpoint.ts';
 import { JsonCalls } from './json_calls.ts';
 import { ROUTE_BY_CALL } from './json_routes.ts';
-import { errorHeaders, headerOf } from './replies/call_headers.ts';
+import { headerOf } from './replies/call_headers.ts';
 import { MessageStreams } from './replies/message_streams.ts';
 import { BINARY_FORMAT, JSON_FORMAT, type ResponseFormat } from './replies/response_format.ts';
 import { ResponseOutput } from './replies/response_output.ts';
@@ -101,23 +101,32 @@ export class Calls {
   }
 
   #receive(endpoint: Endpoint, message: BusMessage): void {
-    const { reply, data } = message;
+    const { reply } = message;
     // Drop requests without a reply inbox, because the client could not receive the result.
-    if (!isInbox(reply)) return;
+    if (isInbox(reply)) void this.#serve({ endpoint, message, reply });
+  }
+
+  /** The boundary of a request: it never rejects, and it releases what the request took. */
+  async #serve(call: Call): Promise<void> {
+    const { endpoint, message } = call;
     const { clock } = this.#options.ports;
     const startedMs = clock.monotonicMs();
+    const sizeBytes = message.data.length;
     this.#running++;
-    this.#runningBytes += data.length;
-    const call = { endpoint, message, reply };
-    const form = headerOf(message, 'content-type')?.startsWith(JSON_TYPE) ? JSON_FORMAT : BINARY_FORMAT;
-    this.#handle(call, form)
-      .catch((error: unknown) => this.#sendError(call, form, error))
-      .finally(() => {
-        endpoint.recordRequest(clock.monotonicMs() - startedMs);
-        this.#running--;
-        this.#runningBytes -= data.length;
-        if (this.#running === 0) this.#onIdle();
-      });
+    this.#runningBytes += sizeBytes;
+    let form = BINARY_FORMAT;
+    try {
+      if (headerOf(message, 'content-type')?.startsWith(JSON_TYPE)) form = JSON_FORMAT;
+      await this.#handle(call, form);
+    } catch (error) {
+      endpoint.recordError(error);
+      this.#deps.output.publishError(call.reply, form, error);
+    } finally {
+      endpoint.recordRequest(clock.monotonicMs() - startedMs);
+      this.#running--;
+      this.#runningBytes -= sizeBytes;
+      if (this.#running === 0) this.#onIdle();
+    }
   }
 
   async #handle(call: Call, form: ResponseFormat): Promise<void> {
@@ -144,11 +153,5 @@ export class Calls {
     // A single request may exceed the byte limit.
     if (this.#running > 1 && this.#runningBytes > config.maxQueuedBytesPerConnection)
       throw new KvError('OVERLOADED', 'requests over NATS that are under way hold too much memory');
-  }
-
-  #sendError({ endpoint, reply }: Call, form: ResponseFormat, error: unknown): void {
-    endpoint.recordError(error);
-    const headers = { ...form.headers, ...errorHeaders(error) };
-    this.#deps.output.publish(reply, form.errorBody(error), { headers });
   }
 }

@@ -4,6 +4,7 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
+import { showValue } from '../../foundation/schema_issues.ts';
 import type { BusMessage } from '../../nats/bus.ts';
 import { decodeBase64 } from '../base64.ts';
 import type { HttpRequest } from '../http/exchange.ts';
@@ -64,10 +65,7 @@ export function parseFields({ data }: BusMessage, allowed: readonly string[]): M
   const unknown = fields.find(([name]) => !allowed.includes(name));
   if (unknown === undefined) return new Map(fields.map(([name, value]) => [name, String(value)]));
   const allowedList = allowed.length === 0 ? 'none' : allowed.join(', ');
-  throw new KvError(
-    'INVALID_ARGUMENT',
-    `unknown field ${JSON.stringify(unknown[0])}, allowed: ${allowedList}`,
-  );
+  throw new KvError('INVALID_ARGUMENT', `unknown field ${showValue(unknown[0])}, allowed: ${allowedList}`);
 }
 
 /**
@@ -90,7 +88,7 @@ function decodeValue(fields: Fields): Buffer {
   const value = fields.get('value');
   const encoding = fields.get('valueEncoding') ?? 'utf8';
   if (encoding !== 'utf8' && encoding !== 'base64')
-    throw new KvError('INVALID_ARGUMENT', `valueEncoding is ${JSON.stringify(encoding)}, allowed: base64`);
+    throw new KvError('INVALID_ARGUMENT', `valueEncoding is ${showValue(encoding)}, allowed: base64`);
   if (value === undefined) return NO_BYTES;
   return encoding === 'base64' ? decodeBase64('value', value) : Buffer.from(value);
 }

@@ -5,9 +5,6 @@ import { KvError } from '../../../errors.ts';
 import type { BusMessage } from '../../../nats/bus.ts';
 import { problemOf } from '../../rest/routing/problem.ts';
 
-/** Error text is truncated to this length, so that the headers fit alongside the largest payload. */
-const MAX_TEXT_LENGTH = 800;
-
 export type Headers = Readonly<Record<string, string>>;
 
 /** Header with a stream message's sequence number, starting at 1. */
@@ -17,10 +14,19 @@ export const STREAM = 'Kvorum-Stream';
 export const HEARTBEAT: Headers = { [STREAM]: 'heartbeat' };
 export const END: Headers = { [STREAM]: 'end' };
 
-/** Returns a header's value, or undefined if it is absent. `name` must be lower case. */
-export function headerOf({ headers }: BusMessage, name: string): string | undefined {
-  const actualName = headers?.keys().find((key) => key.toLowerCase() === name);
-  return actualName === undefined ? undefined : headers?.get(actualName);
+/**
+ * Returns a header's value, or undefined if it is absent. `name` must be lower case.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function headerOf(message: BusMessage, name: string): string | undefined {
+  try {
+    // The library parses the headers on first use. A NATS server passes on whatever a client sends.
+    const { headers } = message;
+    const actualName = headers?.keys().find((key) => key.toLowerCase() === name);
+    return actualName === undefined ? undefined : headers?.get(actualName);
+  } catch (cause) {
+    throw new KvError('INVALID_ARGUMENT', 'the headers of the message are malformed', { cause });
+  }
 }
 
 /**
@@ -32,7 +38,7 @@ export function errorHeaders(error: unknown): Headers {
   const headers = {
     ...ofProblem,
     'Nats-Service-Error-Code': String(status),
-    'Nats-Service-Error': String(body['detail']).replace(/\s+/g, ' ').slice(0, MAX_TEXT_LENGTH),
+    'Nats-Service-Error': String(body['detail']).replace(/\s+/g, ' '),
   };
   if (!(error instanceof KvError)) return headers;
   return {

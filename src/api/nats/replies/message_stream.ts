@@ -8,7 +8,7 @@
  * - The last message is marked as the end and needs no acknowledgement.
  */
 import { KvError } from '../../../errors.ts';
-import { END, errorHeaders, HEARTBEAT, type Headers, SEQUENCE } from './call_headers.ts';
+import { END, HEARTBEAT, type Headers, SEQUENCE } from './call_headers.ts';
 import { BINARY_FORMAT, type ResponseFormat } from './response_format.ts';
 import type { ResponseOutput } from './response_output.ts';
 
@@ -105,10 +105,7 @@ export class MessageStream {
     const { output, to } = this.#options;
     const headers = { [SEQUENCE]: String(this.#lastNumber + 1), ...END };
     if (error === undefined) output.publish(to, NO_BYTES, { headers });
-    else
-      output.publish(to, form.errorBody(error), {
-        headers: { ...headers, ...form.headers, ...errorHeaders(error) },
-      });
+    else output.publishError(to, form, error, headers);
     this.#finish(error);
   }
 

@@ -6,6 +6,8 @@
  */
 import type { Bus, PublishOptions } from '../../../nats/bus.ts';
 import type { ConnectionBudget, ResponseBudget } from '../../response_budget.ts';
+import { errorHeaders, type Headers } from './call_headers.ts';
+import type { ResponseFormat } from './response_format.ts';
 
 /** At this backlog, a flush round trip confirms that the server has read the output. */
 const FLUSH_THRESHOLD_BYTES = 64 * 1024;
@@ -46,6 +48,14 @@ export class ResponseOutput {
     this.#unreadBytes += data.length;
     this.memory.writtenBytes += data.length;
     if (this.#unreadBytes >= FLUSH_THRESHOLD_BYTES && !this.#flushing) void this.#flushBacklog();
+  }
+
+  /** Sends an error. If its body is longer than the server takes, the headers alone describe it. */
+  publishError(subject: string, form: ResponseFormat, error: unknown, headers?: Headers): void {
+    const body = form.errorBody(error);
+    this.publish(subject, body.length <= this.maxPayloadBytes ? body : new Uint8Array(0), {
+      headers: { ...headers, ...form.headers, ...errorHeaders(error) },
+    });
   }
 
   close(): void {

@@ -1,11 +1,13 @@
 /** Formats errors as `application/problem+json` (RFC 9457), with the Kvorum error code and retry hints. */
-import { type ErrorCode, KvError, messageOf } from '../../../errors.ts';
+import { type ErrorCode, KvError, messageOf, shortened } from '../../../errors.ts';
 import type { HttpHeaders, HttpResponse } from '../../http/exchange.ts';
 
 const PROBLEM_TYPE = 'application/problem+json';
 /** Header with the store's revision on the responding node. */
 export const REVISION_HEADER = 'kvorum-revision';
 const RETRY_AFTER_SECONDS = '1';
+/** Over NATS the detail is a header, too, which must fit beside the largest payload. */
+const MAX_DETAIL_LENGTH = 800;
 
 const STATUS: Partial<Record<ErrorCode, number>> = {
   INVALID_ARGUMENT: 400,
@@ -75,20 +77,17 @@ export interface Problem {
 }
 
 export function problemOf(error: unknown): Problem {
+  const detail = shortened(messageOf(error), MAX_DETAIL_LENGTH);
   if (error instanceof HttpProblem)
-    return {
-      status: error.status,
-      headers: error.headers,
-      body: { status: error.status, detail: error.message },
-    };
+    return { status: error.status, headers: error.headers, body: { status: error.status, detail } };
   if (!(error instanceof KvError))
-    return { status: 500, headers: {}, body: { status: 500, code: 'INTERNAL', detail: messageOf(error) } };
-  const { code, message, retryable, maybeApplied, details } = error;
+    return { status: 500, headers: {}, body: { status: 500, code: 'INTERNAL', detail } };
+  const { code, retryable, maybeApplied, details } = error;
   const status = STATUS[code] ?? 500;
   const headers: Record<string, string> = {};
   if (status === 429 || status === 503) headers['retry-after'] = RETRY_AFTER_SECONDS;
   if (code === 'NOT_FOUND' && details['revision'] !== undefined)
     headers[REVISION_HEADER] = String(details['revision']);
   if (status === 401) headers['www-authenticate'] = 'Basic realm="kvorum"';
-  return { status, headers, body: { status, code, detail: message, retryable, maybeApplied } };
+  return { status, headers, body: { status, code, detail, retryable, maybeApplied } };
 }
