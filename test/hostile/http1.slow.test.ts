@@ -27,7 +27,7 @@ const REQUEST_LINES: readonly Row<string>[] = [
   ['a space within the path', `GET /v1/kv/a b HTTP/1.1\r\n${HOST}\r\n`, '400'],
   ['a zero byte in the path', `GET /v1/kv/a\0b HTTP/1.1\r\n${HOST}\r\n`, '400'],
   ['a line end in the path', `GET /v1/kv/a\rb HTTP/1.1\r\n${HOST}\r\n`, '400'],
-  ['a path of 20,000 letters', get(HOST, `/${'a'.repeat(20_000)}`), '431'],
+  ['a path of 250,000 letters', get(HOST, `/${'a'.repeat(250_000)}`), '431 REQUEST_TOO_LARGE'],
   ['a request to a proxy', get(HOST + CLOSE, 'http://127.0.0.2:1/v1/status'), '404'],
   ['a tunnel to somewhere else', `CONNECT 127.0.0.2:1 HTTP/1.1\r\n${HOST}\r\n`, 'closed'],
   ['TRACE, which would show headers', `TRACE /v1/status HTTP/1.1\r\n${HOST}${CLOSE}\r\n`, '405'],
@@ -41,8 +41,8 @@ const HEADERS: readonly Row<string>[] = [
   ['a field that goes on in the next line', get(`${HOST}X: a\r\n b\r\n`), '400'],
   ['a zero byte in a field', get(`${HOST}X: a\0b\r\n`), '400'],
   ['a lone line end in a field', get(`${HOST}X: a\rb: c\r\n`), '400'],
-  ['a field of 20,000 letters', get(`${HOST}X: ${'a'.repeat(20_000)}\r\n`), '431'],
-  ['20,000 fields', get(HOST + 'X: a\r\n'.repeat(20_000)), '431'],
+  ['a field of 20,000 letters', get(`${HOST}X: ${'a'.repeat(20_000)}\r\n`), '431 REQUEST_TOO_LARGE'],
+  ['20,000 fields', get(HOST + 'X: a\r\n'.repeat(20_000)), '431 REQUEST_TOO_LARGE'],
   ['an expectation that nobody can meet', get(`${HOST}${CLOSE}Expect: miracles\r\n`), '417'],
 ];
 

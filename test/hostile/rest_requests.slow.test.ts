@@ -62,9 +62,10 @@ const QUERIES: readonly Row<string>[] = [
 ];
 
 const CONDITIONS: readonly Row<readonly string[]>[] = [
-  ['an entity tag of another store', ['If-Match: "abc"'], '400'],
-  ['two entity tags', ['If-Match: "1", "2"'], '400'],
-  ['a condition and its opposite', ['If-Match: *', 'If-None-Match: *'], '400'],
+  ['an entity tag of another store', ['If-Match: "abc"'], '412'],
+  ['two entity tags', ['If-Match: "99998", "99999"'], '412'],
+  ['a condition and its opposite', ['If-Match: *', 'If-None-Match: *'], '412'],
+  ['an entity tag without quotes', ['If-Match: 7'], '400'],
   ['a condition that does not hold', ['If-Match: "99999"'], '412'],
   ['a write key without a session', ['Idempotency-Key: order-7'], INVALID],
   ['a write key whose session has ended', ['Idempotency-Key: 77.1'], '410 SESSION_EXPIRED'],

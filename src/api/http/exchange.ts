@@ -10,6 +10,11 @@ import type { ResponseBudget } from '../response_budget.ts';
 
 const NO_QUERY = new URLSearchParams();
 
+/** Makes nginx forward each chunk of a streaming response at once. */
+export const STREAM_HEADERS: HttpHeaders = { 'x-accel-buffering': 'no' };
+/** This status has no content and no `content-length` (RFC 9110, section 8.6). */
+export const NO_CONTENT = 204;
+
 export interface HttpRequest {
   readonly method: string;
   /** The URL path without the query string. */

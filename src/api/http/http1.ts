@@ -1,25 +1,42 @@
 /** Serves the gateway over HTTP/1.1, by passing sockets detected as HTTP/1.1 to Node's HTTP server. */
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import {
+  createServer,
+  type IncomingMessage,
+  type Server,
+  type ServerResponse,
+  STATUS_CODES,
+} from 'node:http';
 import { Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
 import type { ByteStream } from '../../streams/byte_stream.ts';
+import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import {
   type Http1,
   type Http1Options,
   type HttpBodyStream,
   type HttpResponse,
+  NO_CONTENT,
+  STREAM_HEADERS,
   splitUrl,
 } from './exchange.ts';
 import { Http1Output } from './http1_output.ts';
 import { ResponseBatcher } from './response_batcher.ts';
+import { bodyTooLarge, HEAD_TOO_LARGE, PROBLEM_TYPE } from './size_limits.ts';
 
-const MAX_HEADER_BYTES = 16 * 1024;
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
 const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
+const CLOSE = { connection: 'close' };
 const NO_BODY = Buffer.alloc(0);
+/** The statuses of the parser's errors. Any other is 400. */
+const CLIENT_ERRORS: Readonly<Record<string, number>> = {
+  ERR_HTTP_REQUEST_TIMEOUT: 408,
+  HPE_CHUNK_EXTENSIONS_OVERFLOW: 413,
+  HPE_HEADER_OVERFLOW: 431,
+};
 
 export function http1Server(options: Http1Options): Http1 {
   return new Http1Server(options);
@@ -40,6 +57,22 @@ function absoluteTarget({
   return isOwn ? { authority, url: rest } : undefined;
 }
 
+/** Replaces Node's handler, which answers a long URL without a body and then resets the connection. */
+function onClientError({ code = '' }: NodeJS.ErrnoException, socket: Duplex): void {
+  const status = CLIENT_ERRORS[code] ?? 400;
+  // Node has no public way to the response in progress, which a second response would corrupt.
+  const mayRespond = socket.writable && Reflect.get(socket, '_httpMessage')?._headerSent !== true;
+  const head = `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nconnection: close\r\n`;
+  if (status !== 431) {
+    if (mayRespond) socket.write(`${head}\r\n`);
+    socket.destroy();
+  } else if (mayRespond) {
+    // Keep reading until the client closes or the headers time out, so that no reset overtakes the response.
+    const fields = `content-type: ${PROBLEM_TYPE}\r\ncontent-length: ${HEAD_TOO_LARGE.length}\r\n`;
+    socket.end(`${head}${fields}\r\n${HEAD_TOO_LARGE}`);
+  } else if (!socket.writableEnded) socket.destroy();
+}
+
 class Http1Server implements Http1 {
   readonly #server: Server;
   readonly #options: Http1Options;
@@ -54,7 +87,7 @@ class Http1Server implements Http1 {
     this.#batcher = new ResponseBatcher(options.timers);
     this.#server = createServer(
       {
-        maxHeaderSize: MAX_HEADER_BYTES,
+        maxHeaderSize: MAX_HEAD_BYTES,
         headersTimeout: HEADERS_TIMEOUT_MS,
         requestTimeout: REQUEST_TIMEOUT_MS,
         keepAliveTimeout: KEEP_ALIVE_MS,
@@ -62,6 +95,7 @@ class Http1Server implements Http1 {
       },
       (request, response) => this.#onRequest(request, response),
     );
+    this.#server.on('clientError', onClientError);
     // This server never calls listen(). Without the event, Node would not track connections or enforce the
     // idle and request timeouts.
     this.#server.emit('listening');
@@ -104,8 +138,10 @@ class Http1Server implements Http1 {
       const value = request.headers[name];
       return Array.isArray(value) ? value[0] : value;
     };
+    const context = this.#options.ids.contextOf(header);
+    const answer = this.#wrapResponse(response, output, context.id);
+    if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
     const handle = (body: Buffer): void => {
-      const context = this.#options.ids.contextOf(header);
       this.#options.handler(
         {
           method: request.method ?? '',
@@ -117,27 +153,25 @@ class Http1Server implements Http1 {
           room: output.memory,
           context,
         },
-        this.#wrapResponse(response, output, context.id),
+        answer,
       );
     };
     const { 'content-length': length, 'transfer-encoding': coding } = request.headers;
     // Fast path for requests without a body, which includes most reads.
     if (length === undefined && coding === undefined) handle(NO_BODY);
-    else this.#readBody(request, response, handle);
+    else this.#readBody(request, answer, handle);
   }
 
-  #readBody(request: IncomingMessage, response: ServerResponse, handle: (body: Buffer) => void): void {
+  #readBody(request: IncomingMessage, answer: HttpResponse, handle: (body: Buffer) => void): void {
     const { maxBodyBytes } = this.#options;
     const parts: Buffer[] = [];
     let size = 0;
     request.on('data', (part: Buffer) => {
       size += part.length;
       if (size <= maxBodyBytes) parts.push(part);
-      else if (!response.headersSent) {
-        response.writeHead(413, { connection: 'close', 'content-length': 0 }).end();
+      else {
+        answer.send(413, PROBLEM_TYPE, bodyTooLarge(maxBodyBytes), CLOSE);
         parts.length = 0;
-        request.unpipe();
-        request.resume();
       }
     });
     request.on('end', () => {
@@ -151,16 +185,23 @@ class Http1Server implements Http1 {
       send(status, contentType, body, headers) {
         if (response.headersSent) return;
         const length = Buffer.byteLength(body);
-        response.writeHead(status, {
-          'content-type': contentType,
-          'content-length': length,
-          [REQUEST_ID]: requestId,
-          ...headers,
-        });
+        if (status === NO_CONTENT) response.writeHead(status, { [REQUEST_ID]: requestId, ...headers });
+        else
+          response.writeHead(status, {
+            'content-type': contentType,
+            'content-length': length,
+            [REQUEST_ID]: requestId,
+            ...headers,
+          });
         output.sendBody(response, body);
       },
       begin(status, contentType, headers): HttpBodyStream {
-        response.writeHead(status, { 'content-type': contentType, [REQUEST_ID]: requestId, ...headers });
+        response.writeHead(status, {
+          'content-type': contentType,
+          [REQUEST_ID]: requestId,
+          ...STREAM_HEADERS,
+          ...headers,
+        });
         response.flushHeaders();
         return {
           get hasRoom() {

@@ -10,7 +10,14 @@
  *
  * Programs send none of these headers, and notice nothing.
  */
-import type { HttpHandler, HttpRequest, HttpResponse } from './exchange.ts';
+import { REQUEST_ID } from '../request_contexts.ts';
+import {
+  type HttpHandler,
+  type HttpHeaders,
+  type HttpRequest,
+  type HttpResponse,
+  NO_CONTENT,
+} from './exchange.ts';
 
 /** etcd's JSON errors carry the gRPC status code. */
 const GRPC_PERMISSION_DENIED = 7;
@@ -51,7 +58,8 @@ export function withOriginGuard(handler: HttpHandler, options: WebGuardOptions):
       return;
     }
     const reason = rejectionReason(request, origin, isKnownHost);
-    if (reason === undefined) handler(request, response);
+    if (reason === undefined)
+      handler(request, origins.length > 0 ? withCorsHeaders(response, undefined) : response);
     else {
       const body = JSON.stringify({ error: reason, message: reason, code: GRPC_PERMISSION_DENIED });
       response.send(403, 'application/json', body);
@@ -78,17 +86,28 @@ function rejectionReason(
   return `this node is not known as ${host}: server.allowedHosts names it`;
 }
 
-function withCorsHeaders(response: HttpResponse, origin: string): HttpResponse {
-  const cors = { 'access-control-allow-origin': origin, vary: 'origin' };
+/**
+ * Lets the page of `origin` read the response with all its headers. A response without an origin needs `Vary`
+ * too, or a cache would serve it to a page.
+ */
+function withCorsHeaders(response: HttpResponse, origin: string | undefined): HttpResponse {
+  const withCors = (headers: HttpHeaders = {}): HttpHeaders => ({
+    ...headers,
+    vary: headers['vary'] === undefined ? 'origin' : `${headers['vary']}, origin`,
+    ...(origin !== undefined && {
+      'access-control-allow-origin': origin,
+      'access-control-expose-headers': [REQUEST_ID, ...Object.keys(headers)].join(', '),
+    }),
+  });
   return {
     ...response,
-    send: (status, type, body, headers) => response.send(status, type, body, { ...headers, ...cors }),
-    begin: (status, type, headers) => response.begin(status, type, { ...headers, ...cors }),
+    send: (status, type, body, headers) => response.send(status, type, body, withCors(headers)),
+    begin: (status, type, headers) => response.begin(status, type, withCors(headers)),
   };
 }
 
 function sendPreflight(request: HttpRequest, response: HttpResponse): void {
-  response.send(204, 'text/plain', '', {
+  response.send(NO_CONTENT, 'text/plain', '', {
     'access-control-allow-methods': 'GET, HEAD, PUT, POST, DELETE',
     'access-control-allow-headers': request.header('access-control-request-headers') ?? '',
     'access-control-max-age': MAX_AGE_SECONDS,

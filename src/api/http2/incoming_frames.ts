@@ -24,14 +24,19 @@ import {
 } from './frames.ts';
 import { HeaderDecoder, type HeaderList } from './hpack/decoder.ts';
 import { Http2Error, REASON } from './http2_error.ts';
-import { areTrailers, findHeader, parseRequestHead, type RequestHead } from './request_head.ts';
+import {
+  areTrailers,
+  exceedsFieldLimit,
+  findHeader,
+  MAX_HEAD_BYTES,
+  parseRequestHead,
+  type RequestHead,
+} from './request_head.ts';
 import { Http2Stream, type StreamHost, type StreamReceiver } from './stream.ts';
 
 const HEADER_TABLE_BYTES = 4_096;
-const MAX_HEADER_LIST_BYTES = 16 * 1024;
-/** Maximum compressed size of a header block, including its CONTINUATIONs. */
-const MAX_HEADER_BLOCK_BYTES = 32 * 1024;
-const MAX_CONTINUATIONS = 8;
+/** A header block of `MAX_HEAD_BYTES` fits in this many frames of the smallest size limit. */
+const MAX_CONTINUATIONS = 16;
 const STREAM_WINDOW = 1024 * 1024;
 const CONNECTION_WINDOW = 16 * 1024 * 1024;
 const MAX_SETTINGS = 64;
@@ -82,7 +87,7 @@ export class IncomingFrames {
   readonly #connection: FrameHost;
   readonly #decoder = new HeaderDecoder({
     maxTableBytes: HEADER_TABLE_BYTES,
-    maxListBytes: MAX_HEADER_LIST_BYTES,
+    maxListBytes: MAX_HEAD_BYTES,
   });
   #block: PartialHeaderBlock | undefined;
   #window = CONNECTION_WINDOW;
@@ -102,7 +107,7 @@ export class IncomingFrames {
     writeSettings(sender.out, [
       [SETTING.MAX_CONCURRENT_STREAMS, maxStreams],
       [SETTING.INITIAL_WINDOW_SIZE, STREAM_WINDOW],
-      [SETTING.MAX_HEADER_LIST_SIZE, MAX_HEADER_LIST_BYTES],
+      [SETTING.MAX_HEADER_LIST_SIZE, MAX_HEAD_BYTES],
     ]);
     writeWindowUpdate(sender.out, 0, CONNECTION_WINDOW - DEFAULT_WINDOW);
   }
@@ -196,7 +201,7 @@ export class IncomingFrames {
       throw protocolError('CONTINUATION of nothing');
     block.parts.push(frame.payload);
     block.bytes += frame.payload.length;
-    if (block.bytes > MAX_HEADER_BLOCK_BYTES || block.parts.length > MAX_CONTINUATIONS + 1) {
+    if (block.bytes > MAX_HEAD_BYTES || block.parts.length > MAX_CONTINUATIONS + 1) {
       throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'headers are too long');
     }
     if ((frame.flags & FLAG.END_HEADERS) === 0) return;
@@ -222,7 +227,7 @@ export class IncomingFrames {
       this.recordLocalReset(streamId);
       return;
     }
-    if (fields === undefined) {
+    if (fields === undefined || exceedsFieldLimit(fields)) {
       throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'the header list is too long', streamId);
     }
     const head = parseRequestHead(fields);

@@ -13,6 +13,14 @@ export interface RequestHead {
   readonly fields: HeaderList;
 }
 
+/** The limit of a request's URL and headers together. The longest key takes 192 KiB when percent-encoded. */
+export const MAX_HEAD_BYTES = 240 * 1024;
+/** The limit of a request's headers without its URL. */
+export const MAX_FIELD_BYTES = 16 * 1024;
+
+/** Counted for each header, as in HPACK. It keeps requests below the 1,000 headers that Node's parser keeps. */
+const FIELD_OVERHEAD_BYTES = 32;
+
 const FORBIDDEN: ReadonlySet<string> = new Set([
   'connection',
   'keep-alive',
@@ -57,6 +65,14 @@ export function areTrailers(fields: HeaderList): boolean {
     if (!isRegularField(fields[i]!, fields[i + 1]!)) return false;
   }
   return true;
+}
+
+/** @param fields Alternating names and values, of either HTTP version. */
+export function exceedsFieldLimit(fields: HeaderList): boolean {
+  let bytes = 0;
+  for (let i = 0; i < fields.length; i += 2)
+    if (fields[i] !== ':path') bytes += fields[i]!.length + fields[i + 1]!.length + FIELD_OVERHEAD_BYTES;
+  return bytes > MAX_FIELD_BYTES;
 }
 
 /** Returns the first value of a header, or undefined if it is absent. */

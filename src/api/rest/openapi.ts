@@ -5,6 +5,7 @@
  */
 import * as z from 'zod';
 import { VERSION } from '../../foundation/version.ts';
+import { PROBLEM_TYPE } from '../http/size_limits.ts';
 import { COMPONENTS, Problem } from './routing/components.ts';
 import { IDEMPOTENCY_HEADER } from './routing/idempotency_key.ts';
 import {
@@ -20,7 +21,6 @@ type Json = Readonly<Record<string, unknown>>;
 
 const TARGET = { target: 'draft-2020-12', io: 'input' } as const;
 const SCHEMAS = '#/components/schemas/';
-const PROBLEM_TYPE = 'application/problem+json';
 /** A parameter's location, OpenAPI's `in` field. */
 type ParameterLocation = 'path' | 'query' | 'header';
 
@@ -52,11 +52,12 @@ export function openApiDocument(routes: readonly Route[]): Json {
 }
 
 function operationOf(route: Route): Json {
-  const { summary, parameters, body, bytes, responses: answers, authenticates, isKeyed } = route;
+  const { operationId, summary, parameters, body, bytes, responses: answers, authenticates, isKeyed } = route;
   const { path, query, header } = parameters;
   const keyed = isKeyed ? [KEY_PARAMETER] : [];
   const responses = answers.map((answer) => [String(answer.status), responseOf(answer)] as const);
   return {
+    operationId,
     summary,
     parameters: [
       ...parametersIn('path', path),

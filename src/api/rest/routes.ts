@@ -21,6 +21,7 @@ import { LOGIN_ROUTE } from './sign_in.ts';
 let document: string | undefined;
 
 const DOCUMENT_ROUTE: Route = route({
+  operationId: 'getOpenApi',
   method: 'GET',
   path: '/v1/openapi.json',
   summary: 'Describes these routes.',

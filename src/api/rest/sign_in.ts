@@ -15,6 +15,7 @@ import { component } from './routing/components.ts';
 import { jsonRoute, type Route } from './routing/route.ts';
 
 export const LOGIN_ROUTE: Route = jsonRoute({
+  operationId: 'login',
   method: 'POST',
   path: '/v1/login',
   summary: 'Gives a token to the name and password of the request, or to a token that is still valid.',

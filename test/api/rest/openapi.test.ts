@@ -27,6 +27,14 @@ test('the document is valid OpenAPI 3.1', async () => {
     assert.ok(name! in document.components.schemas, name);
 });
 
+test('names every operation with an id of its own', async () => {
+  const { paths } = await rest.json('openapi.json');
+  const ids = ROUTES.map(({ path, method }) => paths[path][method.toLowerCase()].operationId);
+  for (const id of ids) assert.match(String(id), /^(?!undefined$)[a-z][A-Za-z]+$/);
+  assert.is(new Set(ids).size, ROUTES.length);
+  assert.is(paths['/v1/kv/{key}'].put.operationId, 'putKey');
+});
+
 test('every path answers the methods that the document has for it, and no other', async () => {
   const { paths } = await rest.json('openapi.json');
   assert.equal(Object.keys(paths).sort(), [...new Set(ROUTES.map(({ path }) => path))].sort());

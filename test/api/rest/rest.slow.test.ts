@@ -69,7 +69,7 @@ test('conditions make a write a compare-and-set', async () => {
   await json('kv/counter', { method: 'DELETE', headers: { 'if-match': `"${revision}"` } }, 412);
   await json('kv/counter', { method: 'DELETE', headers: { 'if-match': '*' } });
   await put({ 'if-match': '*' }, 412);
-  await put({ 'if-match': 'W/"7"' }, 400);
+  await put({ 'if-match': 'W/"7"' }, 412);
 });
 
 test('a range comes in pages of one revision, forwards and backwards', async () => {

@@ -4,6 +4,7 @@ import { wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 export const COMPACT_ROUTE: Route = jsonRoute({
+  operationId: 'compact',
   method: 'POST',
   path: '/v1/compact',
   summary: 'Drops the history before a revision.',

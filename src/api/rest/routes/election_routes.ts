@@ -16,6 +16,7 @@ const VALUE_DESCRIPTION = 'What the leader says of itself';
 
 export const ELECTION_ROUTES: readonly Route[] = [
   jsonRoute({
+    operationId: 'campaign',
     method: 'POST',
     path: PATH,
     summary: 'Campaigns: answers when the client leads.',
@@ -26,6 +27,7 @@ export const ELECTION_ROUTES: readonly Route[] = [
     handle: (call) => acquire(call, call.path.name, call.query, call.request.body),
   }),
   jsonRoute({
+    operationId: 'getElectionLeader',
     method: 'GET',
     path: PATH,
     summary: 'Shows who leads.',
@@ -38,6 +40,7 @@ export const ELECTION_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'proclaim',
     method: 'PUT',
     path: PATH,
     summary: 'Has the leader say something else of itself.',
@@ -58,6 +61,7 @@ export const ELECTION_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'resign',
     method: 'DELETE',
     path: PATH,
     summary: 'Resigns, or gives up a campaign.',

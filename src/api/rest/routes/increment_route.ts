@@ -17,6 +17,7 @@ const Increment = component(
 );
 
 export const INCREMENT_ROUTE: Route = jsonRoute({
+  operationId: 'increment',
   method: 'POST',
   path: '/v1/increment',
   summary: 'Adds to a whole number that stands as decimal text; a missing key counts as 0.',

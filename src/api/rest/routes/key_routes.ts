@@ -3,21 +3,24 @@
  * or query lists keys.
  */
 import { KvError } from '../../../errors.ts';
-import type { Compare, Operation, TxnResult } from '../../../kv/model/command.ts';
+import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../../record.ts';
 import { encodePut } from '../../../wire/commands/command_codec.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
 import { expectResult, keyReused, write } from '../../write.ts';
+import { prefersJson } from '../routing/accept.ts';
 import { Entry, WriteResponse } from '../routing/components.ts';
 import {
+  CONDITIONS,
+  type Conditions,
   conditionOf,
   etagOf,
   formatEtag,
-  matchesEtag,
-  READ_CONDITIONS,
-  WRITE_CONDITIONS,
+  matches,
+  preconditionFailed,
+  type WriteCondition,
 } from '../routing/entity_tag.ts';
 import { entryJson } from '../routing/entry_json.ts';
 import {
@@ -29,7 +32,7 @@ import {
   readOptionsOf,
   singleKeyOf,
 } from '../routing/parameters.ts';
-import { HttpProblem, REVISION_HEADER } from '../routing/problem.ts';
+import { REVISION_HEADER } from '../routing/problem.ts';
 import {
   BYTES_TYPE,
   JSON_TYPE,
@@ -48,6 +51,8 @@ const LIST_PARAMETERS = Object.keys(PAGE_QUERY).filter((name) => !(name in READ_
 
 /** Whether a route takes its key from the path or the query. Some keys cannot be expressed in a path. */
 interface KeyLocation {
+  /** The end of the routes' operation ids. */
+  readonly name: string;
   readonly path: string;
   readonly inPath: { readonly key?: typeof keyInPath };
   readonly inQuery: Partial<typeof KEY_IN_QUERY>;
@@ -57,19 +62,25 @@ type KeyRequest = Omit<RoutedRequest, 'path'> & {
   readonly query: ParsedParams<KeyLocation['inQuery']>;
 };
 
-const IN_PATH: KeyLocation = { path: `${KV_PATH}/{key}`, inPath: { key: keyInPath }, inQuery: {} };
-const IN_QUERY: KeyLocation = { path: KV_PATH, inPath: {}, inQuery: KEY_IN_QUERY };
+const IN_PATH: KeyLocation = {
+  name: 'Key',
+  path: `${KV_PATH}/{key}`,
+  inPath: { key: keyInPath },
+  inQuery: {},
+};
+const IN_QUERY: KeyLocation = { name: 'KeyByQuery', path: KV_PATH, inPath: {}, inQuery: KEY_IN_QUERY };
 
 export const KEY_ROUTES: readonly Route[] = [
   readRoute('GET', IN_PATH),
   readRoute('HEAD', IN_PATH),
   ...writeRoutes(IN_PATH),
   route({
+    operationId: 'listKeys',
     method: 'GET',
     path: KV_PATH,
     summary: 'Lists keys in order, page by page; or reads the one that is named.',
     query: { ...KEY_IN_QUERY, ...PAGE_QUERY },
-    headers: READ_CONDITIONS,
+    headers: CONDITIONS,
     responses: [
       {
         status: 200,
@@ -80,6 +91,8 @@ export const KEY_ROUTES: readonly Route[] = [
     async handle(call) {
       const key = requestedKey(call);
       if (key !== undefined) return readKey(call, key, call);
+      if (call.headers['if-match'] !== undefined)
+        throw new KvError('INVALID_ARGUMENT', 'a list of keys takes no if-match header');
       const page = await readPage(call.door.service, call.query, call.options);
       call.answer.send(200, JSON_TYPE, JSON.stringify(page));
     },
@@ -101,15 +114,16 @@ function requireKey(call: KeyRequest): Uint8Array {
   return key;
 }
 
-function readRoute(method: Method, { path, inPath, inQuery }: KeyLocation): Route {
+function readRoute(method: Method, { name, path, inPath, inQuery }: KeyLocation): Route {
   return route({
+    operationId: `${method.toLowerCase()}${name}`,
     method,
     path,
     summary:
       method === 'GET' ? 'Reads the value of a key, byte for byte.' : 'The same as GET, without the value.',
     inPath,
     query: { ...inQuery, ...READ_QUERY },
-    headers: READ_CONDITIONS,
+    headers: CONDITIONS,
     responses: [
       {
         status: 200,
@@ -130,26 +144,29 @@ async function readKey(
     headers,
   }: {
     readonly query: ParsedParams<typeof READ_QUERY>;
-    readonly headers: ParsedParams<typeof READ_CONDITIONS>;
+    readonly headers: Conditions;
   },
 ): Promise<void> {
   const found = await door.service.get({ key: storedKey(key), ...readOptionsOf(query) }, options);
   const { record } = found;
   if (record === undefined) throw keyNotFound(found.revision);
+  const { 'if-match': match = '*', 'if-none-match': none = [] } = headers;
+  if (!matches(match, record.modRevision)) throw preconditionFailed(record);
   const recordHeaders = headersOf(record, found.revision);
-  const wantsJson = request.header('accept')?.includes(JSON_TYPE) === true;
+  const wantsJson = prefersJson(request.header('accept'));
   const type = wantsJson ? JSON_TYPE : BYTES_TYPE;
   const body = wantsJson ? JSON.stringify(entryJson(record)) : Buffer.from(record.value);
   // HEAD and 304 responses report the content length without sending the body.
   const headersWithLength = { ...recordHeaders, 'content-length': String(Buffer.byteLength(body)) };
-  if (matchesEtag(headers['if-none-match'], record)) answer.send(304, type, '', headersWithLength);
+  if (matches(none, record.modRevision)) answer.send(304, type, '', headersWithLength);
   else if (request.method === 'HEAD') answer.send(200, type, '', headersWithLength);
   else answer.send(200, type, body, recordHeaders);
 }
 
-function writeRoutes({ path, inPath, inQuery }: KeyLocation): Route[] {
+function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
   return [
     jsonRoute({
+      operationId: `put${name}`,
       method: 'PUT',
       path,
       summary: 'Stores the body as the value of a key.',
@@ -160,7 +177,7 @@ function writeRoutes({ path, inPath, inQuery }: KeyLocation): Route[] {
         ttl: duration('ttl').optional().describe('The key expires after this time.'),
         lease: leaseId.optional().describe('The key goes with this lease.'),
       },
-      headers: WRITE_CONDITIONS,
+      headers: CONDITIONS,
       bytes: 'The value',
       answer: WriteResponse,
       answerHeaders: ({ revision }) => ({ etag: formatEtag(revision) }),
@@ -190,13 +207,14 @@ function writeRoutes({ path, inPath, inQuery }: KeyLocation): Route[] {
       },
     }),
     jsonRoute({
+      operationId: `delete${name}`,
       method: 'DELETE',
       path,
       summary: 'Deletes a key.',
       isKeyed: true,
       inPath,
       query: inQuery,
-      headers: WRITE_CONDITIONS,
+      headers: CONDITIONS,
       answer: WriteResponse,
       async handle(call) {
         const key = storedKey(requireKey(call));
@@ -216,24 +234,19 @@ function writeRoutes({ path, inPath, inQuery }: KeyLocation): Route[] {
  */
 async function writeIf(
   { door, options, id }: Pick<RoutedRequest, 'door' | 'options' | 'id'>,
-  condition: Compare | undefined,
+  condition: WriteCondition | undefined,
   operation: Operation & { readonly type: 'put' | 'delete' },
 ): Promise<TxnResult> {
-  const body = {
-    compares: condition === undefined ? [] : [condition],
-    success: [operation],
-    failure: [readCurrent(operation.key)],
-  };
-  const result = await write(door.service, { type: 'txn', id, ...body }, 'txn', options);
+  const { compares = [], isNegated = false } = condition ?? {};
+  // Only a condition needs the read, and with it the permission to read.
+  const otherwise = condition === undefined ? [] : [readCurrent(operation.key)];
+  const [success, failure] = isNegated ? [otherwise, [operation]] : [[operation], otherwise];
+  const result = await write(door.service, { type: 'txn', id, compares, success, failure }, 'txn', options);
   const [found] = result.results;
-  if (result.succeeded) {
-    if (found?.type !== operation.type) throw keyReused();
-    return result;
-  }
-  const record = found?.type === 'range' ? found.records[0] : undefined;
-  const detail =
-    record === undefined ? 'there is no such key' : `the key is at revision ${record.modRevision}`;
-  throw new HttpProblem(412, detail, record === undefined ? {} : { etag: etagOf(record) });
+  if (found?.type === operation.type) return result;
+  throw found?.type === 'range' && condition !== undefined
+    ? preconditionFailed(found.records[0])
+    : keyReused();
 }
 
 const readCurrent = (key: Uint8Array): Operation => ({
@@ -246,7 +259,7 @@ const readCurrent = (key: Uint8Array): Operation => ({
 });
 
 function headersOf(record: StoredRecord, revision: number): HttpHeaders {
-  return { etag: etagOf(record), [REVISION_HEADER]: String(revision) };
+  return { etag: etagOf(record), [REVISION_HEADER]: String(revision), vary: 'accept' };
 }
 
 const keyNotFound = (revision: number): KvError =>

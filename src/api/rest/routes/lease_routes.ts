@@ -17,6 +17,7 @@ const Lease = component('Lease', z.object({ lease: leaseText, ttlMs: count.descr
 
 export const LEASE_ROUTES: readonly Route[] = [
   jsonRoute({
+    operationId: 'listLeases',
     method: 'GET',
     path: LEASES,
     summary: 'Lists all leases.',
@@ -27,6 +28,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'grantLease',
     method: 'POST',
     path: LEASES,
     summary: 'Grants a lease.',
@@ -48,6 +50,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'getLease',
     method: 'GET',
     path: LEASE,
     summary: 'Shows what is left of a lease, and its keys.',
@@ -60,6 +63,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'revokeLease',
     method: 'DELETE',
     path: LEASE,
     summary: 'Ends a lease and deletes its keys.',
@@ -73,6 +77,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'keepLeaseAlive',
     method: 'POST',
     path: `${LEASE}/keep-alive`,
     summary: 'Gives a lease its whole time again.',

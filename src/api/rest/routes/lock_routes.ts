@@ -10,6 +10,7 @@ const NO_BYTES = new Uint8Array(0);
 
 export const LOCK_ROUTES: readonly Route[] = [
   jsonRoute({
+    operationId: 'lock',
     method: 'POST',
     path: PATH,
     summary: 'Takes a lock, when those who came before have released it.',
@@ -19,6 +20,7 @@ export const LOCK_ROUTES: readonly Route[] = [
     handle: (call) => acquire(call, call.path.name, call.query, NO_BYTES),
   }),
   jsonRoute({
+    operationId: 'unlock',
     method: 'DELETE',
     path: PATH,
     summary: 'Releases a lock.',

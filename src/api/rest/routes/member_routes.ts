@@ -37,6 +37,7 @@ const Members = component('Members', z.object({ clusterId, leader, members: z.ar
 
 export const MEMBER_ROUTES: readonly Route[] = [
   jsonRoute({
+    operationId: 'listMembers',
     method: 'GET',
     path: MEMBERS,
     summary: 'Lists the members of the cluster.',
@@ -44,6 +45,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     handle: ({ door, options }) => door.service.members(options),
   }),
   jsonRoute({
+    operationId: 'addMember',
     method: 'POST',
     path: MEMBERS,
     summary: 'Adds a member that has no vote yet.',
@@ -52,6 +54,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     handle: ({ door, options, body }) => door.service.memberAdd(body, options),
   }),
   jsonRoute({
+    operationId: 'promoteMember',
     method: 'POST',
     path: `${MEMBER}/promote`,
     summary: 'Gives a member a vote, once it has caught up.',
@@ -60,6 +63,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     handle: ({ door, options, path }) => door.service.memberPromote(path.id, options),
   }),
   jsonRoute({
+    operationId: 'updateMember',
     method: 'PUT',
     path: MEMBER,
     summary: 'Tells the others where a member is reached from now on.',
@@ -72,6 +76,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     handle: ({ door, options, path, body }) => door.service.memberUpdate(path.id, body, options),
   }),
   jsonRoute({
+    operationId: 'removeMember',
     method: 'DELETE',
     path: MEMBER,
     summary: 'Removes a member.',
@@ -80,6 +85,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     handle: ({ door, options, path }) => door.service.memberRemove(path.id, options),
   }),
   jsonRoute({
+    operationId: 'moveLeader',
     method: 'POST',
     path: '/v1/leader',
     summary: 'Hands leadership over.',

@@ -29,6 +29,7 @@ const Quota = z.object({
 
 export const QUOTA_ROUTES: readonly Route[] = [
   jsonRoute({
+    operationId: 'listQuotas',
     method: 'GET',
     path: PATH,
     summary: 'Lists quotas with what they hold; a limit of 0 is none.',
@@ -43,6 +44,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'setQuota',
     method: 'PUT',
     path: PATH,
     summary: 'Sets the limits of a prefix; those that are missing are none.',
@@ -55,6 +57,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'removeQuota',
     method: 'DELETE',
     path: PATH,
     summary: 'Removes the limits of a prefix.',

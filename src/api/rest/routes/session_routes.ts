@@ -9,6 +9,7 @@ const SESSIONS = '/v1/sessions';
 
 export const SESSION_ROUTES: readonly Route[] = [
   jsonRoute({
+    operationId: 'openSession',
     method: 'POST',
     path: SESSIONS,
     summary: 'Opens a session for writes that may be repeated.',
@@ -19,6 +20,7 @@ export const SESSION_ROUTES: readonly Route[] = [
     },
   }),
   jsonRoute({
+    operationId: 'closeSession',
     method: 'DELETE',
     path: `${SESSIONS}/{session}`,
     summary: 'Closes a session; its answers are forgotten.',

@@ -11,6 +11,7 @@ import { REVISION_HEADER } from '../routing/problem.ts';
 import { BYTES_TYPE, type Route, type RoutedRequest, route } from '../routing/route.ts';
 
 export const SNAPSHOT_ROUTE: Route = route({
+  operationId: 'getSnapshot',
   method: 'GET',
   path: '/v1/snapshot',
   summary: 'Downloads the whole store, for `kvorum restore`.',

@@ -28,6 +28,7 @@ const Status = component(
 );
 
 export const STATUS_ROUTE: Route = jsonRoute({
+  operationId: 'getStatus',
   method: 'GET',
   path: '/v1/status',
   summary: 'Shows what the node knows of itself and of its cluster.',

@@ -15,6 +15,7 @@ const BATCH_FIELDS = new KnownOptions('batch', ['operations']);
 
 export const TXN_ROUTES: readonly Route[] = [
   jsonRoute({
+    operationId: 'txn',
     method: 'POST',
     path: '/v1/txn',
     summary: 'Compares, and runs one of two lists of operations, at one revision.',
@@ -24,6 +25,7 @@ export const TXN_ROUTES: readonly Route[] = [
     handle: (call) => submitTxn(call, txnBody(call.body, BYTES, call.door.limits)),
   }),
   jsonRoute({
+    operationId: 'batch',
     method: 'POST',
     path: '/v1/batch',
     summary: 'Puts and deletes keys at one revision.',

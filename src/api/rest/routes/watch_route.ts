@@ -39,6 +39,7 @@ const RESUME_HEADERS = {
 };
 
 export const WATCH_ROUTE: Route = route({
+  operationId: 'watch',
   method: 'GET',
   path: '/v1/watch',
   summary: 'Sends changes as they happen: one message for each revision.',

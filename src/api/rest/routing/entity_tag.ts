@@ -1,8 +1,8 @@
 /**
- * ETag support. A key's ETag is its mod revision.
+ * Conditional requests (RFC 9110, section 13). A key's ETag is its mod revision.
  *
  * `If-Match` and `If-None-Match` turn a write into a compare-and-set. On a read, `If-None-Match` avoids
- * resending a value that the client has.
+ * resending a value that the client has. `If-Match` compares strongly, so a weak tag never matches there.
  */
 import * as z from 'zod';
 import type { Compare } from '../../../kv/model/command.ts';
@@ -11,57 +11,88 @@ import { HttpProblem } from './problem.ts';
 import type { ParsedParams } from './route.ts';
 
 const ANY = '*';
+/** Each tag of a write becomes a compare that repeats the key. */
+const MAX_TAGS = 100;
+const TAG_LIST = /^[\s,]*(?:(?:W\/)?"[^"]*"\s*(?:,[\s,]*|$))*$/;
+const TAG = /(W\/)?"([^"]*)"/g;
+const REVISION = /^(?:0|[1-9]\d*)$/;
 const NO_BYTES = new Uint8Array(0);
+/** The revision of a key that does not exist. */
+const MISSING = 0;
 
-const oneTag = z.string().transform(parseEtag);
+/** The revisions that a header names. Tags that cannot match are left out. */
+type Tags = readonly number[] | typeof ANY;
 
-/** Conditional headers for writes. */
-export const WRITE_CONDITIONS = {
-  'if-match': oneTag
+export const CONDITIONS = {
+  'if-match': z
+    .string()
+    .transform((text) => parseTags(text, 'strong'))
     .optional()
-    .describe('Writes only if the key has this entity tag; `*`: only if it exists.'),
-  'if-none-match': oneTag.optional().describe('`*`: writes only if the key does not exist.'),
-};
-
-/** The conditional header for reads. */
-export const READ_CONDITIONS = {
+    .describe('Answers 412 unless the key has one of these entity tags; `*`: unless it exists.'),
   'if-none-match': z
     .string()
+    .transform((text) => parseTags(text, 'weak'))
     .optional()
-    .describe('Entity tags that the client has: answers 304 for one of them.'),
+    .describe('Answers a read with 304 and a write with 412 for one of these entity tags; `*`: for any.'),
 };
+export type Conditions = ParsedParams<typeof CONDITIONS>;
 
 export const etagOf = (record: StoredRecord): string => formatEtag(record.modRevision);
 export const formatEtag = (revision: number): string => `"${revision}"`;
 
 /** @throws HttpProblem */
-function parseEtag(text: string): number | typeof ANY {
-  if (text === ANY) return ANY;
-  const revision = Number(/^"(\d+)"$/.exec(text.trim())?.[1]);
-  if (Number.isSafeInteger(revision)) return revision;
-  throw new HttpProblem(400, 'If-Match and If-None-Match take one entity tag of this store, or *');
+function parseTags(text: string, comparison: 'strong' | 'weak'): Tags {
+  if (text.trim() === ANY) return ANY;
+  if (!TAG_LIST.test(text))
+    throw new HttpProblem(400, 'If-Match and If-None-Match take entity tags in quotes, such as "7", or *');
+  return [...text.matchAll(TAG)]
+    .filter(([, weak, tag = '']) => REVISION.test(tag) && (weak === undefined || comparison === 'weak'))
+    .map(([, , tag]) => Number(tag))
+    .filter(Number.isSafeInteger);
+}
+
+export const matches = (tags: Tags, revision: number): boolean =>
+  tags === ANY ? revision !== MISSING : tags.includes(revision);
+
+export interface WriteCondition {
+  readonly compares: readonly Compare[];
+  /** True if the write applies when the compares fail. That expresses "one of", since all compares must hold. */
+  readonly isNegated: boolean;
 }
 
 /**
- * Converts the conditional headers to a compare on a stored key. Returns undefined for an unconditional
- * write.
+ * Converts the conditional headers to compares on a stored key. Returns undefined for an unconditional write.
  * @throws HttpProblem
  */
-export function conditionOf(
-  key: Uint8Array,
-  headers: ParsedParams<typeof WRITE_CONDITIONS>,
-): Compare | undefined {
+export function conditionOf(key: Uint8Array, headers: Conditions): WriteCondition | undefined {
   const { 'if-match': match, 'if-none-match': none } = headers;
-  if (match !== undefined && none !== undefined)
-    throw new HttpProblem(400, 'a write has either If-Match or If-None-Match');
-  const tag = match ?? none;
-  if (tag === undefined) return undefined;
-  // A key that does not exist has revision 0.
-  const [number, equal] = tag === ANY ? [0, match === undefined] : [tag, match !== undefined];
-  const result = equal ? '=' : '!=';
-  return { target: 'modRevision', result, key, end: undefined, value: NO_BYTES, lease: 0n, number };
+  const compare = (result: '=' | '!=', number: number): Compare => ({
+    target: 'modRevision',
+    result,
+    key,
+    end: undefined,
+    value: NO_BYTES,
+    lease: 0n,
+    number,
+  });
+  const noneOf = (revisions: readonly number[]): Compare[] => {
+    if (revisions.length > MAX_TAGS)
+      throw new HttpProblem(400, `a write has ${revisions.length} entity tags, allowed: at most ${MAX_TAGS}`);
+    return revisions.map((revision) => compare('!=', revision));
+  };
+  const oneOf = (revisions: readonly number[]): WriteCondition =>
+    revisions.length === 1
+      ? { compares: [compare('=', revisions[0]!)], isNegated: false }
+      : { compares: noneOf(revisions), isNegated: true };
+
+  if (match === undefined && none === undefined) return undefined;
+  if (typeof match === 'object') return oneOf(match.filter((revision) => !matches(none ?? [], revision)));
+  if (none === ANY) return oneOf(match === ANY ? [] : [MISSING]);
+  return { compares: noneOf([...(match === ANY ? [MISSING] : []), ...(none ?? [])]), isNegated: false };
 }
 
-export function matchesEtag(tags: string | undefined, record: StoredRecord): boolean {
-  return tags === ANY || (tags?.split(',').some((tag) => tag.trim() === etagOf(record)) ?? false);
+/** @param record the key's current record, if it exists */
+export function preconditionFailed(record: StoredRecord | undefined): HttpProblem {
+  if (record === undefined) return new HttpProblem(412, 'there is no such key');
+  return new HttpProblem(412, `the key is at revision ${record.modRevision}`, { etag: etagOf(record) });
 }

@@ -1,8 +1,8 @@
 /** Formats errors as `application/problem+json` (RFC 9457), with the Kvorum error code and retry hints. */
 import { type ErrorCode, KvError, messageOf, shortened } from '../../../errors.ts';
 import type { HttpHeaders, HttpResponse } from '../../http/exchange.ts';
+import { PROBLEM_TYPE } from '../../http/size_limits.ts';
 
-const PROBLEM_TYPE = 'application/problem+json';
 /** Header with the store's revision on the responding node. */
 export const REVISION_HEADER = 'kvorum-revision';
 const RETRY_AFTER_SECONDS = '1';

@@ -64,6 +64,8 @@ export interface Call<Path, Query, Headers, Body> extends Omit<RoutedRequest, 'p
 }
 
 interface Description {
+  /** Client generators name their methods after it, so it never changes. */
+  readonly operationId: string;
   readonly method: Method;
   /** The path template, such as `/v1/leases/{lease}/keep-alive`. */
   readonly path: string;

@@ -1,0 +1,41 @@
+/** Tests that a REST write needs the same permissions as in the other protocols. */
+import * as assert from 'uvu/assert';
+import { test } from '../../suite.ts';
+import { startTestServer } from '../conformance/one_server.ts';
+import { RestClient } from './rest_client.ts';
+
+test('needs only write permission for a write without a condition', async () => {
+  const one = await startTestServer();
+  const store = one.embedded();
+  try {
+    const { auth } = store;
+    await auth.addUser('root', 'pw');
+    await auth.grantRole('root', 'root');
+    await auth.addUser('writer', 'pw');
+    await auth.addRole('writer');
+    await auth.grant('writer', 'write', { prefix: 'w/' });
+    await auth.grantRole('writer', 'writer');
+    await auth.enable();
+    const rest = new RestClient(one.tcp);
+    const basic = { authorization: `Basic ${btoa('writer:pw')}` };
+    const { token } = await rest.json('login', { method: 'POST', headers: basic });
+    const send = (method: string, path: string, status: number, headers = {}) =>
+      rest.json(path, { method, headers: { authorization: `Bearer ${token}`, ...headers } }, status);
+
+    await send('PUT', 'kv/w/a', 200);
+    await send('DELETE', 'kv/w/a', 200);
+    await send('DELETE', 'kv/w/a', 404);
+    const { lease } = await send('POST', 'leases?ttl=1m', 200);
+    await send('PUT', `kv/w/a?lease=${lease}`, 200);
+    // A condition reveals the key's revision.
+    for (const tags of ['*', '"1", "2"', 'W/"1"'])
+      assert.is((await send('DELETE', 'kv/w/a', 403, { 'if-match': tags })).code, 'PERMISSION_DENIED');
+    await send('DELETE', 'kv?key=w/a', 200);
+    await send('DELETE', 'kv/other', 403);
+  } finally {
+    await store.close();
+    await one.stop();
+  }
+});
+
+test.run();
