@@ -18,7 +18,7 @@ export const MAX_HEAD_BYTES = 240 * 1024;
 /** The limit of a request's headers without its URL. */
 export const MAX_FIELD_BYTES = 16 * 1024;
 
-/** Counted for each header, as in HPACK. It keeps requests below the 1,000 headers that Node's parser keeps. */
+/** Counted for each header, as in HPACK. It also rules out the 1,000 headers after which Node drops some. */
 const FIELD_OVERHEAD_BYTES = 32;
 
 const FORBIDDEN: ReadonlySet<string> = new Set([

@@ -56,7 +56,7 @@ export const matches = (tags: Tags, revision: number): boolean =>
 
 export interface WriteCondition {
   readonly compares: readonly Compare[];
-  /** True if the write applies when the compares fail. That expresses "one of", since all compares must hold. */
+  /** True if the write applies when a compare fails: that is how compares express "one of". */
   readonly isNegated: boolean;
 }
 
