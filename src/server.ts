@@ -230,12 +230,13 @@ async function startNodeAndDoors(
   const observers = callObservers({ config, logger, clock, service: node.service, tracer });
   const audit = await openAuditTrail(config.audit, { ports, logger, ...node.identity }).catch(stopNode);
   onReplaced = audit.recordReplacement;
-  const limits = [new FailedLogins(config.rates), new CallerRateLimiter(config.rates), rates];
+  const logins = new FailedLogins(config.rates);
+  const limits = [logins, new CallerRateLimiter(config.rates), rates];
   audit.addMetrics(metrics.registry);
   const counters = [metrics.calls, activity, ...observers];
   const middlewareChain = [...counters, ...audit.middleware, ...(options.middleware ?? []), ...limits];
   const service = activity.wrapService(
-    audit.wrapService(withMiddleware(node.service, ports.clock, middlewareChain)),
+    audit.wrapService(logins.wrapService(withMiddleware(node.service, clock, middlewareChain), clock)),
   );
   const traces = tracer !== undefined;
   const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };

@@ -9,6 +9,8 @@ export interface Identity {
   readonly generation: number;
   /** The expiry time on the node's wall clock, or 0 for never. */
   readonly expiresAtMs: number;
+  /** For a JWT: whether its signing key is no longer accepted. */
+  readonly isKeyWithdrawn?: (() => boolean) | undefined;
 }
 
 /** The generation used when a certificate's name matches no user. No real user has this generation. */

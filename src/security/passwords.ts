@@ -46,9 +46,10 @@ export interface Passwords {
   hash(password: string, salt: Uint8Array): Promise<Uint8Array>;
   /**
    * Pass an undefined `hash` for an unknown user. The check then takes the usual time and returns false.
+   * @param beforeHash Runs when the wait in the queue is over. It may throw to skip the hash.
    * @throws KvError OVERLOADED
    */
-  verify(password: string, hash: Uint8Array | undefined): Promise<boolean>;
+  verify(password: string, hash: Uint8Array | undefined, beforeHash?: () => void): Promise<boolean>;
 }
 
 export interface ScryptOptions {
@@ -80,20 +81,26 @@ export class ScryptPasswords implements Passwords {
     return encodeHash(this.#cost, salt, await this.#derive(password, salt, this.#cost));
   }
 
-  async verify(password: string, hash: Uint8Array | undefined): Promise<boolean> {
+  async verify(password: string, hash: Uint8Array | undefined, beforeHash?: () => void): Promise<boolean> {
     const known = hash === undefined ? undefined : parseHash(hash);
     const targetHash =
       known === undefined || isInvalidPassword(password) ? this.#dummyHash : (hash as Uint8Array);
     const { cost, salt, key } = parseHash(targetHash) as ParsedHash;
-    const derived = await this.#derive(isInvalidPassword(password) ? '' : password, salt, cost);
+    const derived = await this.#derive(isInvalidPassword(password) ? '' : password, salt, cost, beforeHash);
     return timingSafeEqual(derived, key) && targetHash !== this.#dummyHash;
   }
 
-  async #derive(password: string, salt: Uint8Array, cost: Cost): Promise<Uint8Array> {
+  async #derive(
+    password: string,
+    salt: Uint8Array,
+    cost: Cost,
+    beforeHash?: () => void,
+  ): Promise<Uint8Array> {
     const options = { N: 2 ** cost.logN, r: cost.r, p: cost.p, maxmem: MAX_MEMORY_BYTES };
     if (this.#onThisThread) return scryptSync(password, salt, KEY_BYTES, options);
     await this.#acquireSlot();
     try {
+      beforeHash?.();
       return await new Promise<Uint8Array>((resolve, reject) => {
         scrypt(password, salt, KEY_BYTES, options, (error, key) =>
           error === null ? resolve(key) : reject(error),

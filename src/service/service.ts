@@ -79,6 +79,8 @@ export interface CallOptions {
   readonly room?: ResponseMemory | undefined;
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
+  /** For a login: throws if failed logins have locked the caller out since the call began. */
+  readonly checkLockout?: (() => void) | undefined;
   /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
   readonly moreFollow?: boolean | undefined;
   /**

@@ -6,12 +6,14 @@ import { chmodSync, mkdirSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
-import { messageOf } from '../../src/errors.ts';
+import { KvError, messageOf } from '../../src/errors.ts';
 import { connect } from '../../src/index.ts';
 import { type Server, startServer } from '../../src/server.ts';
+import type { Middleware } from '../../src/service/pipeline.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { eventually, until } from '../waiting.ts';
 
 const DIRECTORY_WARNING = 'other users of this machine can read the data directory';
 const MAX_FAILED_LOGINS = 3;
@@ -26,11 +28,19 @@ let server: Server;
 const logger = new RecordedLogger();
 const path = join(temporaryDirectory(), 'node');
 
+/** How logins ended at the node, which a client that times out does not learn. */
+const verdicts: string[] = [];
+const recordVerdicts: Middleware = {
+  end({ operation }, _tookMs, error) {
+    if (operation === 'auth.authenticate') verdicts.push(error instanceof KvError ? error.code : 'fine');
+  },
+};
+
 test.before(async () => {
-  server = await startServer({ path, logger, config });
+  server = await startServer({ path, logger, config, middleware: [recordVerdicts] });
   await server.whenLed(10_000);
   const { auth } = server.service;
-  for (const user of ['root', 'ann']) await auth.change({ type: 'userAdd', user, password: 'right' });
+  for (const user of ['root', 'ann', 'bob']) await auth.change({ type: 'userAdd', user, password: 'right' });
   await auth.change({ type: 'userGrantRole', user: 'root', role: 'root' });
   await auth.change({ type: 'enable' });
 });
@@ -90,6 +100,38 @@ for (const [name, login] of Object.entries(LOGINS))
     assert.match(await login(user, 'right'), RATE_LIMIT_ERRORS[name]!);
     assert.not.match(await login('root', 'right'), RATE_LIMIT_ERRORS[name]!, 'others log in');
   });
+
+for (const [name, login] of Object.entries(LOGINS))
+  test(`judges no more than the limit when wrong passwords arrive together: ${name}`, async () => {
+    verdicts.length = 0;
+    await Promise.all(Array.from({ length: 8 }, () => login(`crowd-${name}`, 'wrong')));
+    await until(() => verdicts.length >= 8, 'the node to answer them all');
+    assert.is(verdicts.filter((code) => code !== 'RATE_LIMITED').length, MAX_FAILED_LOGINS, verdicts.join());
+  });
+
+/** Sends logins over REST together. Each resolves to its HTTP status. */
+const restLogins = (count: number, user: string, password: string): Promise<string>[] =>
+  Array.from({ length: count }, async () => (await LOGINS['rest']!(user, password)).slice(0, 3));
+
+test('accepts more right passwords at once than the limit of failures', async () => {
+  assert.equal(await Promise.all(restLogins(8, 'root', 'right')), Array(8).fill('200'));
+});
+
+test('rejects the right password when it queues behind wrong ones', async () => {
+  const wrong = restLogins(8, 'bob', 'wrong');
+  await Promise.race(wrong);
+  assert.equal(await Promise.all(restLogins(1, 'bob', 'right')), ['429']);
+  await Promise.all(wrong);
+});
+
+test('judges one of several logins that arrive together after a lockout', async () => {
+  // An earlier test has locked this name out.
+  const statuses = await eventually('the lockout to end', async () => {
+    const all = await Promise.all(restLogins(4, 'crowd-rest', 'wrong'));
+    return all.includes('401') ? all : undefined;
+  });
+  assert.equal(statuses.sort(), ['401', '429', '429', '429']);
+});
 
 if (process.platform !== 'win32')
   test('a new data directory is for its user alone; one that others can read is used, with a warning', async () => {

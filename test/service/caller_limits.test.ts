@@ -154,18 +154,14 @@ test('a program that tries a wrong password now and then does not wait', () => {
   }
 });
 
-test('past the limit one login is tried at a time, and those that were under way count once', () => {
+test('does not count a login that ends without a verdict', () => {
   const logins = new Logins();
-  const calls = Array.from({ length: 50 }, () => logins.call('ann', 'a'));
-  for (const call of calls) assert.is(logins.begin(call), 0, 'nothing has failed yet');
-  for (const call of calls) logins.end(call, 'AUTH_FAILED');
-  assert.is(logins.attempt('ann', 'a'), 5_000);
+  assert.is(logins.countAllowedGuesses('ann', 'a'), 10);
   logins.nowMs += 5_000;
-  const [first, second] = [logins.call('ann', 'a'), logins.call('ann', 'a')];
-  assert.is(logins.begin(first), 0);
-  assert.is(logins.begin(second), 1_000);
-  logins.end(first, 'TIMEOUT');
-  assert.is(logins.begin(second), 0, 'what was not decided is no failure');
+  const call = logins.call('ann', 'a');
+  assert.is(logins.begin(call), 0);
+  logins.end(call, 'TIMEOUT');
+  assert.is(logins.countAllowedGuesses('ann', 'a'), 1);
 });
 
 test('an address that tries many names is refused, but not those who have logged in from there', () => {

@@ -70,7 +70,9 @@ export class NodeAuthService implements AuthService {
     await barrier(options);
     if (!auth.enabled) throw notEnabled();
     const user = auth.user(name);
-    const passwordMatches = await passwords.verify(password, user?.passwordHash);
+    const passwordMatches = await passwords.verify(password, user?.passwordHash, options?.checkLockout);
+    // Withhold the verdict if the logins before this one have used up the limit.
+    options?.checkLockout?.();
     if (!auth.enabled) throw notEnabled();
     if (!passwordMatches || user === undefined || auth.user(name)?.generation !== user.generation)
       throw new KvError('AUTH_FAILED', 'authentication failed: wrong user or password');
@@ -82,17 +84,23 @@ export class NodeAuthService implements AuthService {
     if (identity === undefined) throw notEnabled();
     // An external issuer controls the lifetime of its tokens, so do not extend it.
     if ('isOwn' in identity && identity.isOwn === false) return { token, identity };
-    return this.#issueToken(identity.user, identity.generation);
+    return this.#issueToken(identity.user, identity.generation, identity.isKeyWithdrawn);
   }
 
-  async #issueToken(user: string, generation: number): Promise<LoginResult> {
+  /** @param isKeyWithdrawn That of the renewed token. A node that signs no JWT keeps it. */
+  async #issueToken(user: string, generation: number, isKeyWithdrawn?: () => boolean): Promise<LoginResult> {
     const { gate, clock, jwt, tokenTtlMs } = this.#options;
     const { revision, secret } = gate.auth;
     if (jwt?.issues === 'jwt') {
-      const { token, expiresAtMs } = await jwt.issue(user, generation, revision);
-      return { token, identity: { user, generation, expiresAtMs } };
+      const { token, ...validity } = await jwt.issue(user, generation, revision);
+      return { token, identity: { user, generation, ...validity } };
     }
-    const identity = { user, generation, expiresAtMs: Math.floor(clock.wallMs()) + tokenTtlMs };
+    const identity = {
+      user,
+      generation,
+      expiresAtMs: Math.floor(clock.wallMs()) + tokenTtlMs,
+      ...(isKeyWithdrawn && { isKeyWithdrawn }),
+    };
     return { token: jwt?.issues === 'nothing' ? '' : signToken(secret, identity), identity };
   }
 

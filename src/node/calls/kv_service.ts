@@ -162,6 +162,7 @@ export class KvService implements LocalService {
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     const authWatches = new AuthWatches(gate, barrier);
     gate.auth.onChange = () => authWatches.endForbidden(options.watches.open);
+    if (options.jwt !== undefined) options.jwt.onKeysChanged = gate.auth.onChange;
     const submitter = new CommandSubmitter({ ...serviceOptions, isSingleNode: () => reads.isSingleNode() });
     this.#submitter = submitter;
     this.leases = new NodeLeaseService(serviceOptions);

@@ -9,10 +9,11 @@
  *   during a rotation.
  * - The private and public keys are reloaded together.
  */
-import { createPublicKey, type KeyObject } from 'node:crypto';
-import { jwtVerify, SignJWT } from 'jose';
+import { createPublicKey } from 'node:crypto';
+import { type JWTPayload, jwtVerify, SignJWT } from 'jose';
 import type { Clock } from '../../ports.ts';
 import { isHmacMethod, type JwtSettings } from '../../settings/token_setting.ts';
+import { AcceptedKeys, type Key } from './accepted_keys.ts';
 import type { CheckedToken, IssuedToken } from './jwt_port.ts';
 import { configError, KeyFiles, type KeyFilesOptions } from './key_files.ts';
 import { parseHmacSecret, parsePrivateKey, parsePublicKeys } from './pem.ts';
@@ -23,7 +24,6 @@ import {
   throwTokenError,
 } from './token_errors.ts';
 
-type Key = KeyObject | Uint8Array;
 interface Keys {
   readonly signing: Key | undefined;
   readonly verifying: readonly Key[];
@@ -33,6 +33,7 @@ export class ClusterTokens {
   readonly #settings: JwtSettings;
   readonly #clock: Clock;
   readonly #onKeysChanged: () => void;
+  readonly #accepted = new AcceptedKeys();
   #keys: Keys = { signing: undefined, verifying: [] };
   #files: KeyFiles | undefined;
 
@@ -68,23 +69,26 @@ export class ClusterTokens {
       .setProtectedHeader({ alg: method, typ: 'JWT' })
       .setExpirationTime(exp)
       .sign(signing);
-    return { token, expiresAtMs: exp * 1_000 };
+    const verifying = signing instanceof Uint8Array ? signing : createPublicKey(signing);
+    return { token, expiresAtMs: exp * 1_000, isKeyWithdrawn: this.#accepted.withdrawalCheck(verifying) };
   }
 
   /** @throws KvError UNAUTHENTICATED */
   async check(token: string): Promise<CheckedToken> {
-    const { username, generation, exp = 0 } = await this.#verify(token).catch(throwTokenError);
+    const { payload, key } = await this.#verify(token).catch(throwTokenError);
+    const { username, generation, exp = 0 } = payload;
     if (typeof username !== 'string' || username === '') throw invalidTokenError('it has no claim username');
     return {
       user: username,
       generation: typeof generation === 'number' ? generation : undefined,
       expiresAtMs: (exp + CLOCK_TOLERANCE_SECONDS) * 1_000,
+      isKeyWithdrawn: this.#accepted.withdrawalCheck(key),
       issuedAtMs: 0,
       roles: undefined,
     };
   }
 
-  async #verify(token: string): Promise<Readonly<Record<string, unknown>> & { readonly exp?: number }> {
+  async #verify(token: string): Promise<{ readonly payload: JWTPayload; readonly key: Key }> {
     const options = {
       algorithms: [this.#settings.method],
       requiredClaims: ['exp'],
@@ -94,7 +98,7 @@ export class ClusterTokens {
     let signatureError: unknown;
     for (const key of this.#keys.verifying) {
       try {
-        return (await jwtVerify(token, key, options)).payload;
+        return { ...(await jwtVerify(token, key, options)), key };
       } catch (error) {
         if (!isWrongSignature(error)) throw error;
         signatureError = error;
@@ -106,6 +110,7 @@ export class ClusterTokens {
   /** @throws KvError CONFIG_INVALID */
   #setKeys(contents: readonly Buffer[]): void {
     this.#keys = parseKeys(this.#settings, contents);
+    this.#accepted.replace(this.#keys.verifying);
     this.#onKeysChanged();
   }
 }

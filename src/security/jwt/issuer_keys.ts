@@ -1,6 +1,6 @@
 /**
- * The public keys of an external token issuer: a JSON Web Key Set, from a watched file or fetched on demand
- * from a URL.
+ * The public keys of an external token issuer: a JSON Web Key Set, from a watched file or from a URL. The
+ * URL is fetched on demand, and periodically once that has succeeded.
  *
  * Invariants:
  * - Fetches start at least `COOLDOWN_MS` apart, whatever tokens arrive.
@@ -9,22 +9,23 @@
  *   keys.
  * - After a failed fetch, callers receive the same error until the cooldown ends.
  */
+import { createPublicKey, type JsonWebKey, type KeyObject } from 'node:crypto';
 import { createLocalJWKSet, type LocalJWKSet } from 'jose';
 import { asError, KvError } from '../../errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { Logger } from '../../observability/logger.ts';
-import type { Ports } from '../../ports.ts';
+import type { Ports, TimerHandle } from '../../ports.ts';
 import { isUrl } from '../../settings/auth_settings.ts';
+import { AcceptedKeys } from './accepted_keys.ts';
 import { configError, KeyFiles } from './key_files.ts';
 
 /** The cooldown plus the fetch timeout must fit within a call's timeout. */
 const COOLDOWN_MS = 2_000;
 const FETCH_TIMEOUT_MS = 2_500;
-/**
- * Keys older than this are refreshed on the next check. This bounds how long a revoked key is accepted while
- * the issuer is reachable.
- */
+/** The refresh interval. It bounds how long a withdrawn key is accepted while the issuer is reachable. */
 const MAX_AGE_MS = 600_000;
+const RETRY_MS = 10_000;
+const AGE_CHECK_MS = 1_000;
 /** The maximum number of checks waiting for a refresh. Further checks fail against the cached keys. */
 const MAX_WAITING = 250;
 const MAX_BYTES = 1024 * 1024;
@@ -38,8 +39,10 @@ export interface IssuerKeysOptions {
 }
 
 export class IssuerKeys {
+  readonly accepted = new AcceptedKeys();
   readonly #options: IssuerKeysOptions;
   #files: KeyFiles | undefined;
+  #timer: TimerHandle | undefined;
   #keys: LocalJWKSet | undefined;
   #text = '';
   #fetch: Promise<void> | undefined;
@@ -60,7 +63,7 @@ export class IssuerKeys {
       const take = ([bytes]: readonly Buffer[]): void =>
         keys.#setKeys(decodeTextFile(bytes!), () => configError(`${path} is no JSON Web Key Set`));
       keys.#files = await KeyFiles.open({ ...options, paths: [path], take });
-    }
+    } else keys.#timer = options.ports.timers.every(AGE_CHECK_MS, () => keys.#refreshIfOld());
     return keys;
   }
 
@@ -70,6 +73,7 @@ export class IssuerKeys {
 
   close(): void {
     this.#files?.close();
+    this.#timer?.cancel();
     this.#closed.abort();
   }
 
@@ -79,10 +83,15 @@ export class IssuerKeys {
    */
   async current(): Promise<LocalJWKSet> {
     if (this.#keys === undefined) await this.#refresh();
-    else if (this.#files === undefined && this.#nowMs - this.#lastFetchMs > MAX_AGE_MS)
-      // Refresh in the background. A failure is logged, and the cached keys stay in use.
-      this.#refresh().catch(() => undefined);
     return this.#keys!;
+  }
+
+  /** Runs on a timer, because cached tokens, open connections and watches cause no verification. */
+  #refreshIfOld(): void {
+    const maxAgeMs = this.#failure === undefined ? MAX_AGE_MS : RETRY_MS;
+    if (this.#keys === undefined || this.#nowMs - this.#lastFetchMs < maxAgeMs) return;
+    // A failure is logged, and the cached keys stay in use.
+    this.#refresh().catch(() => undefined);
   }
 
   /**
@@ -187,7 +196,17 @@ export class IssuerKeys {
     }
     this.#keys = keys;
     this.#text = text;
+    this.accepted.replace(keys.jwks().keys.flatMap(publicKeyOf));
     this.#options.changed();
+  }
+}
+
+function publicKeyOf(key: object): KeyObject[] {
+  try {
+    return [createPublicKey({ key: key as JsonWebKey, format: 'jwk' })];
+  } catch {
+    // A set may hold keys of unknown types. They verify nothing.
+    return [];
   }
 }
 

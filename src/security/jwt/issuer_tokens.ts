@@ -2,7 +2,9 @@
  * Verifies JWTs from an external issuer. A token must be signed with one of the issuer's keys, match a
  * configured audience, and name a user in a claim.
  */
+import { KeyObject } from 'node:crypto';
 import {
+  type CryptoKey,
   decodeProtectedHeader,
   errors,
   type JWTPayload,
@@ -22,6 +24,11 @@ import {
   isWrongSignature,
   throwTokenError,
 } from './token_errors.ts';
+
+interface Verified {
+  readonly payload: JWTPayload;
+  readonly key: CryptoKey;
+}
 
 export class IssuerTokens {
   readonly #settings: AuthSettings;
@@ -53,7 +60,7 @@ export class IssuerTokens {
 
   /** @throws KvError UNAUTHENTICATED, UNAVAILABLE */
   async check(token: string): Promise<CheckedToken> {
-    const payload = await this.#verifyWithRefresh(token).catch(throwTokenError);
+    const { payload, key } = await this.#verifyWithRefresh(token).catch(throwTokenError);
     const { userClaim, userPrefix, rolesClaim } = this.#settings;
     const user = claimOf(payload, userClaim);
     if (typeof user !== 'string' || user === '')
@@ -64,12 +71,13 @@ export class IssuerTokens {
       user: userPrefix + user,
       generation: undefined,
       expiresAtMs: ((payload.exp ?? 0) + CLOCK_TOLERANCE_SECONDS) * 1_000,
+      isKeyWithdrawn: this.#keys.accepted.withdrawalCheck(KeyObject.from(key)),
       issuedAtMs: (payload.iat ?? 0) * 1_000,
       roles: rolesClaim === undefined ? undefined : parseNameList(claimOf(payload, rolesClaim)),
     };
   }
 
-  async #verifyWithRefresh(token: string): Promise<JWTPayload> {
+  async #verifyWithRefresh(token: string): Promise<Verified> {
     const keys = await this.#keys.current();
     try {
       return await this.#verify(token, keys);
@@ -83,15 +91,17 @@ export class IssuerTokens {
     }
   }
 
-  async #verify(token: string, keys: LocalJWKSet): Promise<JWTPayload> {
+  async #verify(token: string, keys: LocalJWKSet): Promise<Verified> {
     const verifyOptions = { ...this.#verifyOptions, currentDate: new Date(this.#clock.wallMs()) };
     try {
-      return (await jwtVerify(token, keys, verifyOptions)).payload;
+      const { payload, key } = await jwtVerify(token, keys, verifyOptions);
+      // The cast is safe: a key set holds no secrets.
+      return { payload, key: key as CryptoKey };
     } catch (error) {
       if (!(error instanceof errors.JWKSMultipleMatchingKeys)) throw error;
       for await (const key of error) {
         try {
-          return (await jwtVerify(token, key, verifyOptions)).payload;
+          return { ...(await jwtVerify(token, key, verifyOptions)), key };
         } catch (keyError) {
           if (!isWrongSignature(keyError)) throw keyError;
         }
@@ -103,13 +113,21 @@ export class IssuerTokens {
 
 /** Looks up a claim by name, or by a dotted path such as `realm_access.roles`. */
 function claimOf(payload: JWTPayload, name: string): unknown {
-  if (Object.hasOwn(payload, name)) return payload[name];
-  let value: unknown = payload;
-  for (const step of name.split('.')) {
-    if (typeof value !== 'object' || value === null || !Object.hasOwn(value, step)) return undefined;
-    value = (value as Readonly<Record<string, unknown>>)[step];
+  return Object.hasOwn(payload, name) ? payload[name] : valueAt(payload, name.split('.'));
+}
+
+/** A name on the path may contain dots itself, as `kubernetes.io` does. The shortest name that fits wins. */
+function valueAt(value: unknown, steps: readonly string[]): unknown {
+  if (steps.length === 0) return value;
+  if (typeof value !== 'object' || value === null) return undefined;
+  for (let count = 1; count <= steps.length; count++) {
+    const name = steps.slice(0, count).join('.');
+    const found = Object.hasOwn(value, name)
+      ? valueAt(Reflect.get(value, name), steps.slice(count))
+      : undefined;
+    if (found !== undefined) return found;
   }
-  return value;
+  return undefined;
 }
 
 /** Parses a claim that is either an array or a space-separated string. */

@@ -12,15 +12,16 @@ export interface CheckedToken {
    */
   readonly generation: number | undefined;
   readonly expiresAtMs: number;
+  /** Whether the signing key has been withdrawn since. */
+  readonly isKeyWithdrawn: () => boolean;
   /** 0 if the token has no issue time. */
   readonly issuedAtMs: number;
   /** The roles asserted by the issuer. Undefined if only the store's own roles apply. */
   readonly roles: readonly string[] | undefined;
 }
 
-export interface IssuedToken {
+export interface IssuedToken extends Pick<CheckedToken, 'expiresAtMs' | 'isKeyWithdrawn'> {
   readonly token: string;
-  readonly expiresAtMs: number;
 }
 
 export interface JwtTokens {
@@ -35,6 +36,8 @@ export interface JwtTokens {
   check(token: string): Promise<CheckedToken>;
   /** Increases whenever the keys change, which invalidates cached verification results. */
   readonly keysVersion: number;
+  /** Called after the keys have changed. */
+  onKeysChanged?: (() => void) | undefined;
   close(): void;
 }
 

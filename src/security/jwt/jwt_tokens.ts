@@ -21,8 +21,10 @@ export async function openJwtTokens(
   const jwtSettings = parseTokenSetting(settings.token);
   const { jwks, issuer } = settings;
   let keysVersion = 0;
+  let opened: JwtTokens | undefined;
   const changed = (): void => {
     keysVersion++;
+    opened?.onKeysChanged?.();
   };
   const base = { ports, logger, changed };
   const own = jwtSettings === undefined ? undefined : await ClusterTokens.open(jwtSettings, base);
@@ -33,7 +35,7 @@ export async function openJwtTokens(
     own?.close();
     throw error;
   }
-  return {
+  opened = {
     issues: jwtSettings === undefined ? 'simple' : jwtSettings.privateKey === undefined ? 'nothing' : 'jwt',
     get keysVersion() {
       return keysVersion;
@@ -54,6 +56,7 @@ export async function openJwtTokens(
       external?.close();
     },
   };
+  return opened;
 }
 
 /**

@@ -2,17 +2,21 @@
  * Throttles password guessing. After too many failures, a login is rejected before its password is hashed.
  *
  * Failures are counted per (user name, address) pair, so that an attacker cannot lock a user out from another
- * address. Beyond the limit, each failure doubles the pair's lockout and only one attempt runs at a time. A
- * success resets the pair. A second limit counts all failures of an address, but exempts users who have
- * logged in from it before. NATS calls have no address and are limited only by the cost of the hash.
+ * address. Beyond the limit, each failure doubles the pair's lockout. A success resets the pair. A second
+ * limit counts all failures of an address, but exempts users who have logged in from it before. NATS does not
+ * reveal addresses, so its clients count as one, like those of a proxy.
  *
  * Invariants:
  * - The response does not reveal whether the user exists.
+ * - Logins that arrive together get no more verdicts than logins in sequence: a lockout also rejects those
+ *   that wait for the hash or are being hashed.
  * - Memory is bounded, and grows no faster than passwords are hashed.
  * - No map key keeps a password in memory.
  */
 import { KvError } from '../../errors.ts';
+import type { Clock } from '../../ports.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
+import type { Service } from '../service.ts';
 import { addressLimitKey } from './address_limit_key.ts';
 import { LruMap } from './lru_map.ts';
 import { TokenBuckets } from './token_buckets.ts';
@@ -30,8 +34,6 @@ const INITIAL_LOCKOUT_MS = 5_000;
 const MAX_LOCKOUT_MS = 5 * MINUTE;
 /** A pair's failures are forgotten this long after its last lockout ends. */
 const FAILURE_TTL_MS = 15 * MINUTE;
-/** The retry delay returned while another attempt of the pair is running. A password check takes less. */
-const BUSY_RETRY_MS = 1_000;
 const MAX_PAIRS = 10_000;
 /** No user has a longer name, so all longer names share one counter. */
 const MAX_NAME_LENGTH = 256;
@@ -42,8 +44,6 @@ interface LoginFailures {
   lastMs: number;
   /** The length of the current lockout, or 0 if the limit has not been reached. */
   waitMs: number;
-  /** The attempt in progress. Beyond the limit, only one may run at a time. */
-  pendingAttempt: ServiceCall | undefined;
 }
 
 export class FailedLogins implements Middleware {
@@ -59,35 +59,41 @@ export class FailedLogins implements Middleware {
       this.#addresses = new TokenBuckets(addressFailedLoginsPerMinute, MINUTE);
   }
 
+  /** Lets the node check the lockout again, after a login has waited for its hash. */
+  wrapService(service: Service, clock: Clock): Service {
+    const authenticate: Service['auth']['authenticate'] = (request, password, options) => {
+      const attempt = { operation: LOGIN, request, caller: options?.caller };
+      const checkLockout = (): void => this.#check(attempt, clock.monotonicMs());
+      return service.auth.authenticate(request, password, { ...options, checkLockout });
+    };
+    return { ...service, auth: { ...service.auth, authenticate } };
+  }
+
   /** @throws KvError RATE_LIMITED */
   begin(call: ServiceCall): void {
-    const login = loginOf(call);
+    this.#check(call, call.startedMs);
+  }
+
+  #check(attempt: Attempt, nowMs: number): void {
+    const login = loginOf(attempt);
     if (login === undefined) return;
-    const nowMs = call.startedMs;
     const pair = this.#failuresOf(login, nowMs);
-    if (pair !== undefined && pair.waitMs > 0) {
-      const leftMs = pair.lastMs + pair.waitMs - nowMs;
-      if (leftMs > 0) throw rateLimitedError(leftMs);
-      if (pair.pendingAttempt !== undefined) throw rateLimitedError(BUSY_RETRY_MS);
-      pair.pendingAttempt = call;
-    } else if (this.#trustedPairs.get(login.pair) === undefined) {
-      const leftMs = this.#addresses?.waitMs(login.address, nowMs) ?? 0;
-      if (leftMs > 0) throw rateLimitedError(leftMs);
-    }
+    const pairMs = pair === undefined ? 0 : pair.lastMs + pair.waitMs - nowMs;
+    const isTrusted = this.#trustedPairs.get(login.pair) !== undefined;
+    const leftMs = Math.max(pairMs, isTrusted ? 0 : (this.#addresses?.waitMs(login.address, nowMs) ?? 0));
+    if (leftMs > 0) throw rateLimitedError(leftMs);
   }
 
   end(call: ServiceCall, tookMs: number, error: unknown): void {
     const login = loginOf(call);
     if (login === undefined) return;
-    const pair = this.#pairs.get(login.pair);
-    if (pair?.pendingAttempt === call) pair.pendingAttempt = undefined;
     if (error === undefined) {
       this.#pairs.delete(login.pair);
       this.#trustedPairs.set(login.pair, true);
     } else if (error instanceof KvError && error.code === 'AUTH_FAILED') {
       const nowMs = call.startedMs + tookMs;
       this.#addresses?.take(login.address, nowMs);
-      if (this.#maxFailures > 0) this.#recordFailure(login, call.startedMs, nowMs);
+      if (this.#maxFailures > 0) this.#recordFailure(login, nowMs);
     }
   }
 
@@ -98,17 +104,10 @@ export class FailedLogins implements Middleware {
     return undefined;
   }
 
-  #recordFailure(login: Login, startedMs: number, nowMs: number): void {
-    const pair = this.#failuresOf(login, nowMs) ?? {
-      failures: 0,
-      lastMs: nowMs,
-      waitMs: 0,
-      pendingAttempt: undefined,
-    };
+  #recordFailure(login: Login, nowMs: number): void {
+    const pair = this.#failuresOf(login, nowMs) ?? { failures: 0, lastMs: nowMs, waitMs: 0 };
     this.#pairs.set(login.pair, pair);
     if (pair.waitMs > 0) {
-      // Attempts that were already running when the lockout began do not extend it.
-      if (startedMs < pair.lastMs + pair.waitMs) return;
       pair.waitMs = Math.min(MAX_LOCKOUT_MS, pair.waitMs * 2);
     } else {
       const decayed = ((nowMs - pair.lastMs) * this.#maxFailures) / MINUTE;
@@ -120,17 +119,19 @@ export class FailedLogins implements Middleware {
   }
 }
 
+type Attempt = Pick<ServiceCall, 'operation' | 'request' | 'caller'>;
+
 interface Login {
   readonly address: string;
   readonly pair: string;
 }
 
 /** Returns undefined if the call is not a login or its remote address is unknown. */
-function loginOf(call: ServiceCall): Login | undefined {
+function loginOf(call: Attempt): Login | undefined {
   if (call.operation !== LOGIN) return undefined;
   const { request, caller } = call;
-  if (typeof request !== 'string' || caller?.address === undefined) return undefined;
-  const address = addressLimitKey(caller.address);
+  const address = caller?.door === 'nats' ? 'nats' : caller?.address && addressLimitKey(caller.address);
+  if (typeof request !== 'string' || address === undefined) return undefined;
   const name = request.length > MAX_NAME_LENGTH ? '' : request;
   // Copy the string: a V8 substring retains its parent string, which may contain the password.
   return { address, pair: Buffer.from(`${address} ${name}`).toString() };

@@ -110,6 +110,50 @@ test('what the tokens of an issuer must say', async () => {
   assert.is(await userOrError(tokens, tokenOf({}, first, 'c')), 'id-ann');
 });
 
+test('finds nested claims when their names contain dots', async () => {
+  const jwks = writePrivateFile(
+    temporaryDirectory(),
+    'jwks.json',
+    JSON.stringify(await keySet({ a: first })),
+  );
+  const userOf = async (userClaim: string, claims: Readonly<Record<string, unknown>>): Promise<string> =>
+    userOrError(await open({ jwks, userClaim }), tokenOf(claims, first, 'a'));
+  assert.is(
+    await userOf('kubernetes.io.account.name', { 'kubernetes.io': { account: { name: 'web' } } }),
+    'web',
+  );
+  assert.is(
+    await userOf('access.kv.example.com.user', { access: { kv: {}, 'kv.example.com': { user: 'bob' } } }),
+    'bob',
+  );
+  assert.is(await userOf('https://a.example/c.x.y', { 'https://a.example/c': { 'x.y': 'eve' } }), 'eve');
+  assert.is(await userOf('a.b', { a: { b: 'nested' }, 'a.b': 'whole' }), 'whole');
+  assert.is(
+    await userOf('a.b.c', { 'a.b': { c: 'dotted' }, a: { 'b.c': 'dotted', b: { c: 'plain' } } }),
+    'plain',
+  );
+  assert.match(await userOf('a.constructor.name', { a: {} }), 'no text in the claim');
+});
+
+test('fetches the keys every ten minutes without any token, and sooner after a failure', async () => {
+  issuer.keys = await keySet({ a: first, b: second });
+  await issuer.start();
+  const [time, logger] = [new TestTime(), new RecordedLogger()];
+  const tokens = await open({ jwks: issuer.url }, time, logger);
+  const withdrawn = await tokens.check(await tokenOf({}, first, 'a'));
+  const kept = await tokens.check(await tokenOf({}, second, 'b'));
+  issuer.keys = { keys: 'malformed' };
+  await time.advance(600_000);
+  await eventually('the failure', () => logger.messagesAt('warn')[0]);
+  assert.is(withdrawn.isKeyWithdrawn(), false);
+  issuer.keys = { keys: [{ kty: 'unknown' }, ...(await keySet({ b: second })).keys] };
+  await time.advance(10_000);
+  await eventually('the withdrawal', () => withdrawn.isKeyWithdrawn() || undefined);
+  assert.is(kept.isKeyWithdrawn(), false);
+  await issuer.stop();
+  issuer.fetchCount = 0;
+});
+
 test('an issuer that is down, comes back, and changes its key', async () => {
   await issuer.start();
   await issuer.stop();

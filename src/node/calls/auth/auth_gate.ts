@@ -38,7 +38,7 @@ export class AuthGate {
     return identity.user;
   }
 
-  #validateIdentity({ user, generation, expiresAtMs }: Identity): Refusal | undefined {
+  #validateIdentity({ user, generation, expiresAtMs, isKeyWithdrawn }: Identity): Refusal | undefined {
     if (user === '') return undefined;
     if (generation === UNKNOWN_USER_GENERATION)
       return {
@@ -49,6 +49,11 @@ export class AuthGate {
       return { code: 'UNAUTHENTICATED', message: 'the user or the password has changed: authenticate again' };
     if (expiresAtMs !== 0 && expiresAtMs <= this.#clock.wallMs())
       return { code: 'UNAUTHENTICATED', message: 'the token has expired: authenticate again' };
+    if (isKeyWithdrawn?.())
+      return {
+        code: 'UNAUTHENTICATED',
+        message: 'the signing key of the token was withdrawn: authenticate again',
+      };
     return undefined;
   }
 

@@ -30,7 +30,7 @@ export class AuthWatches {
     this.#barrier = barrier;
   }
 
-  /** Call it after every change of users or permissions. */
+  /** Call it after every change of users, permissions or signing keys. */
   endForbidden(watches: Iterable<OpenWatch>): void {
     for (const watch of watches) {
       try {
@@ -43,7 +43,7 @@ export class AuthWatches {
     }
   }
 
-  /** A watch outlives its token, but not its user or its permission. */
+  /** A watch outlives its token's expiry, but not its signing key, its user or its permission. */
   #check({ identity, start, end }: OpenWatch): void {
     this.#gate.checkKeys(identity && { ...identity, expiresAtMs: 0 }, start, end);
   }

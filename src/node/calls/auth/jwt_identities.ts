@@ -2,7 +2,7 @@
  * Resolves JSON Web Tokens to identities.
  *
  * Invariants:
- * - A token is verified once and cached until it expires.
+ * - A token is verified once and cached until it expires or the keys change.
  * - Its user is looked up on every use, so user and permission changes apply immediately.
  * - A password change invalidates tokens that a node issued. A token with only a user name maps to the
  *   current user of that name.
@@ -77,14 +77,16 @@ export class JwtIdentities {
   }
 }
 
-function identityOf(auth: AuthTable, { user, generation, expiresAtMs }: CheckedToken): JwtIdentity {
-  if (generation !== undefined) return { user, generation, expiresAtMs, isOwn: true };
+function identityOf(auth: AuthTable, token: CheckedToken): JwtIdentity {
+  const { user, generation, expiresAtMs, isKeyWithdrawn } = token;
+  if (generation !== undefined) return { user, generation, expiresAtMs, isKeyWithdrawn, isOwn: true };
   return {
     user,
     get generation() {
       return auth.user(user)?.generation ?? NO_GENERATION;
     },
     expiresAtMs,
+    isKeyWithdrawn,
     isOwn: false,
   };
 }
