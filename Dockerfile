@@ -2,17 +2,18 @@
 # docker run -p 7400:7400 -v kvorum:/var/lib/kvorum kvorum
 # Three nodes: compose.yaml. Kubernetes: docs/kubernetes.md.
 
-FROM node:20-bookworm-slim AS build
+FROM node:24-bookworm-slim AS build
 WORKDIR /kvorum
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts
 COPY . .
 RUN npm run build && npm prune --omit=dev --omit=optional --ignore-scripts
 
-FROM node:20-bookworm-slim
+FROM node:24-bookworm-slim
+# Group 0 may write to the volume, because a container that is given another user id runs in that group.
 RUN groupadd --gid 10001 kvorum \
  && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/kvorum --shell /usr/sbin/nologin kvorum \
- && install --directory --owner=10001 --group=10001 --mode=0700 /var/lib/kvorum \
+ && install --directory --owner=10001 --group=0 --mode=0770 /var/lib/kvorum \
  && ln --symbolic /opt/kvorum/build/esm/cli/main.js /usr/local/bin/kvorum
 COPY --from=build /kvorum/package.json /kvorum/LICENSE /opt/kvorum/
 COPY --from=build /kvorum/node_modules /opt/kvorum/node_modules

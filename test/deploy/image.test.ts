@@ -100,6 +100,17 @@ test('health checks end with 0 only where the node answers that it is well', asy
   }
 });
 
+test('builds and runs on one release of Node with long-term support', () => {
+  const text = readFileSync(join(ROOT, 'Dockerfile'), 'utf8');
+  const [build, run] = [...text.matchAll(/^FROM node:(\d+)-/gm)].map(([, major]) => Number(major));
+  assert.is(build, run);
+  assert.ok(run! >= 24, `Node ${run}`);
+});
+
+test('lets any user of group 0 write to the volume', () => {
+  assert.match(instruction(lastStage(), 'RUN'), '--group=0 --mode=0770 /var/lib/kvorum');
+});
+
 test('the builder is sent what the image is built from, and no more', () => {
   const lines = readFileSync(join(ROOT, '.dockerignore'), 'utf8').split('\n');
   assert.ok(lines.includes('*'));
