@@ -35,6 +35,21 @@ groups:
           summary: "{{ $labels.job }} has no leader: it takes no writes"
           description: No node of {{ $labels.job }} has known a leader for a minute. Most often a majority of the nodes is down or cut off.
           runbook_url: docs/alerts.md#kvorumnoleader
+      - alert: KvorumClusterUnreachable
+        # Service discovery drops the target of a pod that is gone: `up` is then absent, not 0.
+        # To alert for longer than a day, put the job's name into the last line and uncomment it. The chart does so.
+        expr: |
+          group by (cluster, namespace, job) (last_over_time(up{job=~".*kvorum.*", job!~".*backup.*"}[1d]))
+            unless
+          group by (cluster, namespace, job) (up{job=~".*kvorum.*"} == 1)
+          # or on (job) absent(up{job="NODES_JOB"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No node of {{ $labels.job }} answers
+          description: For five minutes, all targets of {{ $labels.job }} have been down or missing.
+          runbook_url: docs/alerts.md#kvorumclusterunreachable
       - alert: KvorumNodeDown
         expr: up{job=~".*kvorum.*", job!~".*backup.*"} == 0
         for: 2m
@@ -145,6 +160,15 @@ groups:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} has damaged files
           description: "{{ $labels.instance }} has met damage in {{ $value }} of its tables, and could not repair it from other nodes for 15 minutes."
           runbook_url: docs/alerts.md#kvorumtablesdamaged
+      - alert: KvorumClockOffset
+        expr: abs(kvorum_clock_offset_seconds) > 2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The clocks of {{ $labels.instance }} differ by {{ $value | humanizeDuration }}
+          description: The store clock differs from the wall clock, so {{ $labels.instance }} rejects reads and restores at a time.
+          runbook_url: docs/alerts.md#kvorumclockoffset
 
   - name: kvorum-disk
     rules:
@@ -192,10 +216,16 @@ groups:
           description: "`kvorum backup` on {{ $labels.instance }} has had a problem for ten minutes. Its log says which."
           runbook_url: docs/alerts.md#kvorumbackupfailing
       - alert: KvorumBackupStopped
+        # The second part and the last line work as in KvorumClusterUnreachable.
         expr: |
           max without (instance, pod) (kvorum_backup_active) == 0
             or
-          max without (instance, pod) (up{job=~".*kvorum.*", job=~".*backup.*"}) == 0
+          (
+            group by (cluster, namespace, job) (last_over_time(up{job=~".*kvorum.*", job=~".*backup.*"}[1d]))
+              unless
+            group by (cluster, namespace, job) (up{job=~".*kvorum.*"} == 1)
+          )
+          # or on (job) absent(up{job="BACKUP_JOB"})
         for: 5m
         labels:
           severity: critical
@@ -203,6 +233,31 @@ groups:
           summary: Nothing backs up {{ $labels.job }}
           description: No `kvorum backup` has been at work for five minutes.
           runbook_url: docs/alerts.md#kvorumbackupstopped
+      - alert: KvorumBackupDamaged
+        # The second part is for damage that a new archiver finds before its first scrape.
+        expr: |
+          increase(kvorum_backup_damage_total[1h]) > 0
+            or
+          (kvorum_backup_damage_total > 0 unless last_over_time(kvorum_backup_damage_total[1d] offset 1h))
+        labels:
+          severity: warning
+        annotations:
+          summary: The backup of {{ $labels.job }} has lost an object
+          description: In the last hour, the archiver on {{ $labels.instance }} found an object of the archive damaged or missing.
+          runbook_url: docs/alerts.md#kvorumbackupdamaged
+      - alert: KvorumBackupGap
+        # A gap stays until retention removes it, so only a new one alerts.
+        expr: |
+          max by (cluster, namespace, job) (kvorum_backup_gaps) > 0
+            unless
+          max by (cluster, namespace, job) (kvorum_backup_gaps)
+            <= max by (cluster, namespace, job) (max_over_time(kvorum_backup_gaps[1h] offset 1h))
+        labels:
+          severity: warning
+        annotations:
+          summary: The backup of {{ $labels.job }} has a new gap
+          description: The moments within the gap cannot be restored. `kvorum backup status` lists them.
+          runbook_url: docs/alerts.md#kvorumbackupgap
 
   - name: kvorum-security
     rules:

@@ -90,4 +90,24 @@ test('Prometheus is told how far behind the archive is, at an address of its own
   server.close();
 });
 
+test('is ready only when it archives or stands by without a problem', async () => {
+  const views = [
+    [STANDBY, 200],
+    [{ ...STANDBY, state: 'archiving', progress }, 200],
+    [{ ...STANDBY, state: 'archiving' }, 503],
+    [{ ...STANDBY, state: 'archiving', progress, problem: 'permission denied' }, 503],
+  ] as const;
+  for (const [view, ready] of views) {
+    const { port, close } = await serveBackupMetrics('127.0.0.1:0', view);
+    const answers = await Promise.all(
+      ['', '?ready'].map((query) => fetch(`http://127.0.0.1:${port}/metrics${query}`)),
+    );
+    close();
+    assert.equal(
+      answers.map(({ status }) => status),
+      [200, ready],
+    );
+  }
+});
+
 test.run();

@@ -3,22 +3,32 @@
  * Kubernetes types, agree with each other and avoid settings that break Raft clusters.
  */
 // needs: helm
-import { readFileSync } from 'node:fs';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { StatefulSet } from 'kubernetes-types/apps/v1.js';
-import type { EnvVar } from 'kubernetes-types/core/v1.js';
+import type { Deployment, StatefulSet } from 'kubernetes-types/apps/v1.js';
+import type { EnvVar, PodSpec } from 'kubernetes-types/core/v1.js';
 import * as assert from 'uvu/assert';
 import { parse } from 'yaml';
 import { unknownVariables } from '../../src/cli/config/environment.ts';
 import { requireBinaries } from '../binaries.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { type Manifest, parseManifests, ROOT, render, runHelm, typeErrors } from './chart.ts';
+import { CHART, type Manifest, parseManifests, ROOT, render, runHelm, typeErrors } from './chart.ts';
 
 const PLAIN_MANIFESTS_PATH = 'deploy/kubernetes/kvorum.yaml';
 /** Matches Helm's own comments and labels, which do not belong in the plain manifests. */
 const HELM_METADATA = /^(?:# Source: .*|.*app\.kubernetes\.io\/managed-by: Helm|.*helm\.sh\/chart: .*)\n/gm;
 
+const DIGEST = `sha256:${'a'.repeat(64)}`;
+const mounted = (name: string): object => ({
+  extraVolumes: [{ name, secret: { secretName: name } }],
+  extraVolumeMounts: [{ name, mountPath: `/${name}` }],
+});
+
 const FULL_VALUES = {
+  image: { repository: 'registry:5000/kvorum', digest: DIGEST },
+  ...mounted('keys'),
+  podSecurityContext: { runAsUser: 1234, runAsGroup: null, fsGroup: null },
   replicas: 5,
   rejoin: [1],
   settings: { node: { historyHours: 24 } },
@@ -38,6 +48,10 @@ const FULL_VALUES = {
     credentialsSecret: 'aws',
     claim: 'backups',
     encryptKeySecret: 'key',
+    userSecret: 'archiver',
+    serviceAccountName: 'bucket-writer',
+    extraEnv: [{ name: 'AWS_CA_BUNDLE', value: '/authority/ca.crt' }],
+    ...mounted('authority'),
   },
   nodeSelector: { disk: 'ssd' },
   tolerations: [{ key: 'store', operator: 'Exists' }],
@@ -63,6 +77,9 @@ function findManifest(manifests: readonly Manifest[], kind: string, name: string
 
 const nodesOf = (manifests: readonly Manifest[], name = 'kvorum'): StatefulSet =>
   findManifest(manifests, 'StatefulSet', name) as StatefulSet;
+
+const archiverOf = (manifests: readonly Manifest[]): PodSpec =>
+  (findManifest(manifests, 'Deployment', 'kvorum-backup') as Deployment).spec!.template.spec!;
 
 const variablesOf = (set: StatefulSet): EnvVar[] => set.spec!.template.spec!.containers[0]!.env!;
 
@@ -95,12 +112,97 @@ test('values that mean nothing are refused, with their names', () => {
     [{ backup: { to: 'http://elsewhere' } }, /\/backup\/to/],
     [{ backup: { enabled: true } }, /backup\.to says where backups go/],
     [{ terminationGracePeriodSeconds: 5 }, /terminationGracePeriodSeconds/],
+    [{ replicas: 1 }, /set founders: 1/],
+    [{ replicas: 2 }, /set founders: 2/],
+    [{ replicas: 3, founders: 5 }, /only with 4 of its 5 founders/],
+    [{ backup: { enabled: true, to: '/backup/a' } }, /backup\.claim/],
+    [{ backup: { enabled: true, to: 's3://bucket/a b' } }, /\/backup\/to/],
+    [{ drainSeconds: 60 }, /drainSeconds/],
+    [{ listenHost: '127.0.0.1' }, /listenHost/],
+    [{ image: { repository: 'kvorum:0.3.0' } }, /image\.tag/],
+    [{ image: { digest: 'abc' } }, /\/image\/digest/],
+    [{ fullnameOverride: 'a.b' }, /fullnameOverride/],
+    [{ podLabels: { 'app.kubernetes.io/name': 'a' } }, /podLabels/],
+    [{ podAnnotations: { scrape: true } }, /podAnnotations/],
+    [{ extraEnv: [{ name: 'A', value: 1 }] }, /extraEnv/],
+    [{ resources: { limits: { memory: '512Mi' } } }, /resources\.requests\.memory is 1Gi/],
+    [{ resources: { requests: { memory: '512m' }, limits: { memory: '512m' } } }, /limits\.memory is 512m/],
+    [{ podSecurityContext: { runAsUser: 0 } }, /runAsNonRoot/],
+    [mounted('data'), /extraVolumes: .*"data"/],
+    [{ extraVolumeMounts: [{ name: 'none', mountPath: '/a' }] }, /extraVolumeMounts: .*"none"/],
+    [{ enabled: false }, /condition/],
   ];
   for (const [values, message] of wrong) {
     const { status, output } = runHelm(helm, 'template', values);
     assert.is.not(status, 0, JSON.stringify(values));
     assert.match(output, message);
   }
+});
+
+test('accepts a cluster that was scaled down or stopped, and a backup to a mounted volume', () => {
+  if (helm === undefined) return;
+  const backup = { enabled: true, to: '/backup/a', ...mounted('backup') };
+  const resources = { requests: { cpu: '1500m', memory: 1e9 }, limits: { cpu: 2, memory: '0.95Gi' } };
+  assert.is(nodesOf(render(helm, { replicas: 0, backup, resources })).spec!.replicas, 0);
+  assert.is(runHelm(helm, 'template', { replicas: 1 }, CHART, '--is-upgrade').status, 0);
+});
+
+test('gives the pods their digest, volumes and user ids', () => {
+  if (helm === undefined) return;
+  const manifests = render(helm, FULL_VALUES);
+  const pods = { keys: nodesOf(manifests).spec!.template.spec!, authority: archiverOf(manifests) };
+  for (const [name, { containers, volumes, securityContext }] of Object.entries(pods)) {
+    assert.is(containers[0]!.image, `registry:5000/kvorum@${DIGEST}`);
+    assert.equal(
+      { extraVolumes: volumes!.slice(-1), extraVolumeMounts: containers[0]!.volumeMounts!.slice(-1) },
+      mounted(name),
+    );
+    const { runAsUser, runAsGroup, fsGroup, runAsNonRoot } = securityContext!;
+    assert.equal([runAsUser, runAsGroup, fsGroup, runAsNonRoot], [1234, undefined, undefined, true]);
+  }
+  // `helm upgrade --reuse-values` from an earlier chart has no such value.
+  const reused = nodesOf(render(helm, { podSecurityContext: null })).spec!.template.spec!;
+  assert.equal(reused.securityContext, nodesOf(render(helm)).spec!.template.spec!.securityContext);
+});
+
+test('gives the backup its own user and probes, and the user of joinAs when it has none', () => {
+  if (helm === undefined) return;
+  const userOf = ({ containers }: PodSpec): unknown =>
+    containers[0]!.env!.find(({ name }) => name === 'KVORUM_USER')!.valueFrom!.secretKeyRef!.name;
+  const manifests = render(helm, FULL_VALUES);
+  const own = archiverOf(manifests);
+  assert.equal([userOf(own), own.serviceAccountName], ['archiver', 'bucket-writer']);
+  assert.is(userOf(nodesOf(manifests).spec!.template.spec!), 'joining');
+  const { livenessProbe, readinessProbe, env } = own.containers[0]!;
+  assert.equal([livenessProbe!.httpGet!.path, readinessProbe!.httpGet!.path], ['/metrics', '/metrics?ready']);
+  assert.is(env!.at(-1)!.name, 'AWS_CA_BUNDLE');
+  const backup = { enabled: true, to: 's3://bucket', extraArgs: ['--metrics-listen=0.0.0.0:9000'] };
+  const shared = archiverOf(render(helm, { joinAs: { secret: 'joining' }, backup }));
+  assert.is(userOf(shared), 'joining');
+  assert.is(shared.containers[0]!.livenessProbe, undefined, 'a probe of another port would restart it');
+});
+
+test('renders as a subchart with an alias and a condition', () => {
+  if (helm === undefined) return;
+  const parent = temporaryDirectory();
+  cpSync(CHART, join(parent, 'charts/kvorum'), { recursive: true });
+  const dependencies = [{ name: 'kvorum', version: '*', alias: 'store', condition: 'store.enabled' }];
+  writeFileSync(
+    join(parent, 'Chart.yaml'),
+    JSON.stringify({ apiVersion: 'v2', name: 'shop', version: '1.0.0', dependencies }),
+  );
+  const rendered = (enabled: boolean): Manifest[] => {
+    const { status, output } = runHelm(
+      helm,
+      'template',
+      { global: { a: 1 }, store: { ...FULL_VALUES, enabled } },
+      parent,
+    );
+    assert.is(status, 0, output);
+    return parseManifests(output);
+  };
+  assert.is(nodesOf(rendered(true), 'kvorum-store').spec!.template.spec!.securityContext!.fsGroup, undefined);
+  assert.equal(rendered(false), []);
 });
 
 test('the chart has the alerts of Prometheus, and names the job that they look for', () => {
@@ -115,6 +217,8 @@ test('the chart has the alerts of Prometheus, and names the job that they look f
   const monitors = ['ServiceMonitor', 'PodMonitor'].map((kind) => manifests.find((one) => one.kind === kind));
   assert.match(JSON.stringify(monitors[0]), /"replacement":"kvorum-stores-kvorum"/);
   assert.match(JSON.stringify(monitors[1]), /"replacement":"kvorum-stores-kvorum-backup"/);
+  for (const job of ['kvorum-stores-kvorum', 'kvorum-stores-kvorum-backup'])
+    assert.match(JSON.stringify(groups), `\\nor on (job) absent(up{job=\\"${job}\\"})`);
   assert.match(JSON.stringify(groups), /"runbook_url":"https:\/\/wiki\/docs\/alerts.md#kvorumnoleader"/);
 });
 
@@ -162,7 +266,7 @@ test('only pods that are named may join: those beyond the founders, and founders
     findManifest(render(helm, values), 'ConfigMap', 'kvorum-join')['data'];
   const through = 'kvorum.stores.svc:7400';
   assert.equal(joining({}), {});
-  assert.equal(joining({ replicas: 2 }), {});
+  assert.equal(joining({ replicas: 2, settings: { membership: { bootstrapWithMajority: true } } }), {});
   assert.equal(joining({ replicas: 5, rejoin: [1, 3] }), {
     'kvorum-1': through,
     'kvorum-3': through,

@@ -30,13 +30,19 @@ export interface HelmResult {
 }
 
 /** @param values the contents of the `--values` file */
-export function runHelm(helm: string, command: 'lint' | 'template', values: object = {}): HelmResult {
+export function runHelm(
+  helm: string,
+  command: 'lint' | 'template',
+  values: object = {},
+  chart = CHART,
+  ...flags: string[]
+): HelmResult {
   const home = mkdtempSync(join(ROOT, 'build/helm-'));
   try {
     const file = join(home, 'values.json');
     writeFileSync(file, JSON.stringify(values));
     const name = command === 'template' ? ['kvorum'] : [];
-    const args = [command, ...name, CHART, '--values', file, '--namespace', 'stores'];
+    const args = [command, ...name, chart, '--values', file, '--namespace', 'stores', ...flags];
     const env = { HOME: home, KUBECONFIG: '/dev/null', PATH: process.env['PATH'] };
     const { status, stdout, stderr } = spawnSync(helm, args, { env, encoding: 'utf8', timeout: LIMIT_MS });
     return { status, output: status === 0 ? stdout : stdout + stderr };

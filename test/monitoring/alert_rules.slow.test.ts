@@ -52,13 +52,22 @@ const HEALTHY_METRICS: Values = {
   kvorum_backup_active: steady(1),
   kvorum_backup_failing: steady(0),
   kvorum_backup_lag_seconds: steady(2),
+  kvorum_backup_damage_total: steady(0),
+  kvorum_backup_gaps: steady(0),
+  kvorum_clock_offset_seconds: steady(0.1),
 };
+
+/** Service discovery drops the target after ten minutes. */
+const VANISHED: Values = Object.fromEntries(
+  Object.entries(HEALTHY_METRICS).map(([name, values]) => [name, values.replace(`x${MINUTES}`, 'x10 stale')]),
+);
 
 interface AlertCase {
   readonly alert: string;
   /** Whether the values apply to the first node or to all nodes. */
   readonly on: 'one node' | 'all nodes';
   readonly values: Values;
+  readonly isArchiver?: boolean;
 }
 
 const ALERT_CASES: readonly AlertCase[] = [
@@ -124,6 +133,15 @@ const ALERT_CASES: readonly AlertCase[] = [
     values: { kvorum_backup_failing: steady(1), kvorum_backup_lag_seconds: 'NaN '.repeat(MINUTES) },
   },
   { alert: 'KvorumBackupStopped', on: 'all nodes', values: { kvorum_backup_active: steady(0) } },
+  { alert: 'KvorumClusterUnreachable', on: 'all nodes', values: VANISHED },
+  { alert: 'KvorumNodeMissing', on: 'one node', values: VANISHED },
+  { alert: 'KvorumBackupStopped', on: 'all nodes', values: VANISHED, isArchiver: true },
+  { alert: 'KvorumBackupDamaged', on: 'one node', values: { kvorum_backup_damage_total: '0x40 1x20' } },
+  // The archiver finds the damage before its first scrape.
+  { alert: 'KvorumBackupDamaged', on: 'one node', values: { kvorum_backup_damage_total: '_x40 1x20' } },
+  { alert: 'KvorumBackupGap', on: 'one node', values: { kvorum_backup_gaps: '0x40 1x20' } },
+  { alert: 'KvorumClockOffset', on: 'one node', values: { kvorum_clock_offset_seconds: steady(3) } },
+  { alert: 'KvorumClockOffset', on: 'one node', values: { kvorum_clock_offset_seconds: steady(-3) } },
   { alert: 'KvorumAuditLogFailing', on: 'one node', values: { kvorum_audit_failing: steady(1) } },
 ];
 
@@ -137,6 +155,8 @@ const NO_ALERT_CASES: readonly Omit<AlertCase, 'alert'>[] = [
   { on: 'all nodes', values: { kvorum_raft_proposals_failed_total: `0x30 200x${MINUTES}` } },
   // A short bulk load.
   { on: 'all nodes', values: { kvorum_storage_write_limit_bytes_per_second: '5e6x5' } },
+  // An archiver's pod is replaced.
+  { on: 'one node', values: VANISHED, isArchiver: true },
   // A standby archiver.
   { on: 'one node', values: { kvorum_backup_active: steady(0) } },
 ];
@@ -160,31 +180,50 @@ if (binaries !== undefined) {
       ...NO_ALERT_CASES,
       ...ALERT_CASES,
     ];
-    const jobOf = (at: number): string => `kvorum-${at}`;
+    const jobOf = (at: number): string => `kvorum-${at}${clusters[at]!.isArchiver ? '-backup' : ''}`;
     const firing = clusters.flatMap(({ alert }, at) =>
       alert === undefined ? [] : [{ labels: `{alertname="${alert}", job="${jobOf(at)}"}`, value: 1 }],
     );
-    const input = {
-      rule_files: [join(PROMETHEUS_FOLDER, 'rules.yaml')],
-      tests: [
-        {
-          interval: '1m',
-          input_series: clusters.flatMap((cluster, at) => seriesOf(jobOf(at), cluster)),
-          promql_expr_test: [
-            {
-              expr: 'count by (alertname, job) (ALERTS{alertstate="firing"}) > bool 0',
-              eval_time: `${MINUTES - 1}m`,
-              exp_samples: firing,
-            },
-          ],
-        },
-      ],
-    };
-    const file = join(temporaryDirectory(), 'rules_test.yaml');
-    writeFileSync(file, stringify(input));
-    const { status, stderr, stdout } = spawnSync(binaries.promtool, ['test', 'rules', file]);
-    assert.is(status, 0, `${stdout}${stderr}`);
+    checkAlerts(
+      clusters.flatMap((cluster, at) => seriesOf(jobOf(at), cluster)),
+      { [`${MINUTES - 1}m`]: firing },
+    );
   });
+
+  test('ends the alerts for damage and gaps after a while, also when the archiver moves', () => {
+    const series = (name: string, instance: string, values: string) => ({
+      series: `kvorum_backup_${name}{job="kvorum-backup", instance="${instance}"}`,
+      values,
+    });
+    const alerts = (...names: string[]) =>
+      names.map((name) => ({ labels: `{alertname="KvorumBackup${name}", job="kvorum-backup"}`, value: 1 }));
+    checkAlerts(
+      [
+        series('damage_total', 'a', '0x9 1x109 stale'),
+        series('gaps', 'a', '0x9 1x109 stale'),
+        series('gaps', 'b', '_x122 1x59 2x20'),
+      ],
+      { '20m': alerts('Damaged', 'Gap'), '100m': [], '140m': [], '200m': alerts('Gap') },
+    );
+  });
+}
+
+/** @param firing The expected alerts by time. */
+function checkAlerts(series: readonly object[], firing: Readonly<Record<string, readonly object[]>>): void {
+  const expr = 'count by (alertname, job) (ALERTS{alertstate="firing"}) > bool 0';
+  const checks = Object.entries(firing).map(([time, samples]) => ({
+    expr,
+    eval_time: time,
+    exp_samples: samples,
+  }));
+  const input = {
+    rule_files: [join(PROMETHEUS_FOLDER, 'rules.yaml')],
+    tests: [{ interval: '1m', input_series: series, promql_expr_test: checks }],
+  };
+  const file = join(temporaryDirectory(), 'rules_test.yaml');
+  writeFileSync(file, stringify(input));
+  const { status, stderr, stdout } = spawnSync(binaries!.promtool, ['test', 'rules', file]);
+  assert.is(status, 0, `${stdout}${stderr}`);
 }
 
 test.run();

@@ -5,12 +5,15 @@ image:
   repository: kvorum
   # Default: the chart's appVersion.
   tag: ""
+  # sha256:...; replaces the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 # Pods.
 replicas: 3
 # The first so many pods found the cluster. Never changes: further ones join it.
+# To install with fewer than three replicas, set it to their number.
 founders: 3
 # Numbers of founding pods that lost their volume and were removed from the cluster: they join as new members.
 rejoin: []
@@ -19,6 +22,15 @@ rejoin: []
 settings: {}
 # Further environment variables of the nodes.
 extraEnv: []
+# Further volumes of the nodes, such as secrets with token keys or NATS credentials. Private keys need defaultMode: 0440.
+extraVolumes: []
+extraVolumeMounts: []
+
+# Of nodes and backup. Any ids work; set all three to null where the platform assigns them, as OpenShift does.
+podSecurityContext:
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
 
 # Where nodes listen; "[::]" where pods have addresses of IPv6 only.
 listenHost: 0.0.0.0
@@ -49,6 +61,7 @@ tls:
     secret: ""
 
 # Where rights are enforced: a secret with username and password of a user with the action `members`, for pods that join.
+# Without backup.userSecret the backup logs in as this user, who then needs the action `backup` too.
 joinAs:
   secret: ""
 
@@ -83,6 +96,10 @@ backup:
   enabled: false
   # s3://BUCKET/PREFIX, or a directory below /backup, where `claim` is mounted.
   to: ""
+  # Where rights are enforced: a secret with username and password of a user with the action `backup`; "": that of joinAs.
+  userSecret: ""
+  # The service account that may write to the bucket; "": that of the nodes.
+  serviceAccountName: ""
   # A secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and what else the tools of AWS read from the environment.
   credentialsSecret: ""
   # A persistent volume claim for backups to a directory.
@@ -91,6 +108,10 @@ backup:
   encryptKeySecret: ""
   # Further options of `kvorum backup start`.
   extraArgs: []
+  # As for the nodes, for example to mount the file of AWS_CA_BUNDLE.
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
   resources:
     requests:
       cpu: 100m

@@ -1,4 +1,4 @@
-/** Serves a running archiver's progress as Prometheus metrics at `GET /metrics`. */
+/** Serves a running archiver's progress at `GET /metrics`. With `?ready`, the status is a readiness probe. */
 import { createServer } from 'node:http';
 import type { Archiver } from '../../backup/archiver/archiver.ts';
 import { KvError } from '../../errors.ts';
@@ -60,7 +60,12 @@ export async function serveBackupMetrics(
   const at = hostPort.lastIndexOf(':');
   const server = createServer((request, response) => {
     const isMetrics = request.method === 'GET' && request.url?.split('?')[0] === '/metrics';
-    response.writeHead(isMetrics ? 200 : 404, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
+    const isReady =
+      archiver.problem === '' && (archiver.progress !== undefined || archiver.state === 'standby');
+    const status = request.url === '/metrics?ready' && !isReady ? 503 : 200;
+    response.writeHead(isMetrics ? status : 404, {
+      'content-type': 'text/plain; version=0.0.4; charset=utf-8',
+    });
     response.end(isMetrics ? backupMetrics(archiver, Date.now()) : 'GET /metrics\n');
   });
   await new Promise<void>((resolve, reject) => {

@@ -26,7 +26,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 
 {{- define "kvorum.image" -}}
-{{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) }}
+{{- with .Values.image }}
+{{- if .digest }}
+{{- printf "%s@%s" .repository .digest }}
+{{- else }}
+{{- printf "%s:%s" .repository (default $.Chart.AppVersion .tag) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* The address of a pod; the kubelet puts its namespace in. */}}
@@ -50,9 +56,9 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- join "," $members }}
 {{- end }}
 
-{{/* How the command line reaches the nodes, over TLS where clients have to. */}}
+{{/* How the command line reaches the nodes, over TLS where clients have to, and the secret of its user. */}}
 {{- define "kvorum.clientEnv" -}}
-{{- if .Values.tls.clients.secret }}
+{{- if .tls.clients.secret }}
 - name: KVORUM_CACERT
   value: /etc/kvorum/tls/ca.crt
 - name: KVORUM_CERT
@@ -60,7 +66,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 - name: KVORUM_KEY
   value: /etc/kvorum/tls/tls.key
 {{- end }}
-{{- with .Values.joinAs.secret }}
+{{- with .userSecret }}
 - name: KVORUM_USER
   valueFrom:
     secretKeyRef:
@@ -81,12 +87,48 @@ capabilities:
   drop: [ALL]
 {{- end }}
 
+{{/* `helm upgrade --reuse-values` from chart 0.2.0 has no podSecurityContext. A subchart may see nulls. */}}
 {{- define "kvorum.podSecurity" -}}
-runAsNonRoot: true
-runAsUser: 10001
-runAsGroup: 10001
-fsGroup: 10001
-fsGroupChangePolicy: OnRootMismatch
-seccompProfile:
-  type: RuntimeDefault
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- $given := ternary .Values.podSecurityContext (dict "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001) (kindIs "map" .Values.podSecurityContext) }}
+{{- range $name, $value := $given }}
+{{- if not (kindIs "invalid" $value) }}
+{{- $_ := set $context $name $value }}
+{{- end }}
+{{- end }}
+{{- toYaml $context }}
+{{- end }}
+
+{{/* A quantity such as 512Mi or 100m as a number. */}}
+{{- define "kvorum.quantity" -}}
+{{- $units := dict "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 "Ei" 1152921504606846976 }}
+{{- $unit := regexFind "[A-Za-z]+$" (toString .) }}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit | default 1) }}
+{{- end }}
+
+{{/* Checks the resources and extra volumes in `values`. `volumes` are the names that the chart uses. */}}
+{{- define "kvorum.checkPod" -}}
+{{- $resources := default dict .values.resources }}
+{{- range $name, $limit := $resources.limits }}
+{{- $request := get (default dict $resources.requests) $name | default 0 }}
+{{- $amount := include "kvorum.quantity" $limit | float64 }}
+{{- if and (eq $name "memory") (gt $amount 0.0) (lt $amount 33554432.0) }}
+{{- fail (printf "%sresources.limits.memory is %v, in which Node.js cannot start: write it with Mi or Gi" $.prefix $limit) }}
+{{- end }}
+{{- if and $limit (gt (include "kvorum.quantity" $request | float64) $amount) }}
+{{- fail (printf "%sresources.requests.%s is %v, above the limit of %v: lower the request" $.prefix $name $request $limit) }}
+{{- end }}
+{{- end }}
+{{- $volumes := .volumes }}
+{{- range .values.extraVolumes }}
+{{- if has .name $volumes }}
+{{- fail (printf "%sextraVolumes: the name %q is taken" $.prefix .name) }}
+{{- end }}
+{{- $volumes = append $volumes .name }}
+{{- end }}
+{{- range .values.extraVolumeMounts }}
+{{- if not (has .name $volumes) }}
+{{- fail (printf "%sextraVolumeMounts: no volume is named %q: add it to %sextraVolumes" $.prefix .name $.prefix) }}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -23,7 +23,7 @@ spec:
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.serviceAccountName }}
+      {{- with default .Values.serviceAccountName .Values.backup.serviceAccountName }}
       serviceAccountName: {{ . }}
       {{- end }}
       automountServiceAccountToken: false
@@ -59,8 +59,11 @@ spec:
           env:
             - name: KVORUM_ENDPOINTS
               value: {{ printf "%s.%s.svc:7400" $fullname .Release.Namespace }}
-            {{- with include "kvorum.clientEnv" . }}
+            {{- with include "kvorum.clientEnv" (dict "tls" .Values.tls "userSecret" (default .Values.joinAs.secret .Values.backup.userSecret)) }}
             {{- . | trim | nindent 12 }}
+            {{- end }}
+            {{- with .Values.backup.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- with .Values.backup.credentialsSecret }}
           envFrom:
@@ -70,6 +73,23 @@ spec:
           ports:
             - name: metrics
               containerPort: 7402
+          {{- if not (contains "--metrics-listen" (toJson .Values.backup.extraArgs)) }}
+          livenessProbe:
+            httpGet:
+              path: /metrics
+              port: metrics
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 12
+          # A query instead of a path, because the image of 0.2.0 serves only /metrics.
+          readinessProbe:
+            httpGet:
+              path: /metrics?ready
+              port: metrics
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 3
+          {{- end }}
           securityContext:
             {{- include "kvorum.containerSecurity" . | nindent 12 }}
           {{- with .Values.backup.resources }}
@@ -91,6 +111,9 @@ spec:
             - name: backup
               mountPath: /backup
             {{- end }}
+            {{- with .Values.backup.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: tmp
           emptyDir: {}
@@ -110,5 +133,8 @@ spec:
         - name: backup
           persistentVolumeClaim:
             claimName: {{ . }}
+        {{- end }}
+        {{- with .Values.backup.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
 {{- end }}

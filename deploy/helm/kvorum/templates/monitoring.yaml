@@ -63,6 +63,15 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- $.Files.Get "files/rules.yaml" | replace "runbook_url: " (printf "runbook_url: %s" .runbookPrefix) | nindent 2 }}
+  {{- $rules := $.Files.Get "files/rules.yaml" }}
+  {{- /* The chart knows which jobs must exist, even if Prometheus has never seen them. */}}
+  {{- if $.Values.metrics.serviceMonitor.enabled }}
+  {{- $absent := "or on (job) absent(up{job=%q})" }}
+  {{- $rules = replace (printf (print "# " $absent) "NODES_JOB") (printf $absent $job) $rules }}
+  {{- if $.Values.backup.enabled }}
+  {{- $rules = replace (printf (print "# " $absent) "BACKUP_JOB") (printf $absent (print $job "-backup")) $rules }}
+  {{- end }}
+  {{- end }}
+  {{- $rules | replace "runbook_url: " (printf "runbook_url: %s" .runbookPrefix) | nindent 2 }}
 {{- end }}
 {{- end }}

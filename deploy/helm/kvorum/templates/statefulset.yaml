@@ -134,7 +134,7 @@ spec:
             - name: KVORUM_SERVER_INSECURE
               value: "yes"
             {{- end }}
-            {{- with include "kvorum.clientEnv" . }}
+            {{- with include "kvorum.clientEnv" (dict "tls" .Values.tls "userSecret" .Values.joinAs.secret) }}
             {{- . | trim | nindent 12 }}
             {{- end }}
             {{- with .Values.extraEnv }}
@@ -192,6 +192,9 @@ spec:
             - name: peer-tls
               mountPath: /etc/kvorum/peer-tls
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: settings
           configMap:
@@ -213,6 +216,9 @@ spec:
           secret:
             secretName: {{ . }}
             defaultMode: 288 # 0440
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:

@@ -1,0 +1,56 @@
+{{- /* Rejects values that the schema accepts one by one, but that cannot work. Renders nothing. */}}
+{{- $values := .Values }}
+{{- if eq (toString $values.enabled) "false" }}
+{{- fail "enabled is false, but only the `condition` of a parent chart's dependency can disable this chart" }}
+{{- end }}
+
+{{- /*
+`founders` cannot follow `replicas`: after scaling up, the new pods would bootstrap a second cluster.
+A cluster that exists may have fewer members than founders.
+*/}}
+{{- $replicas := int $values.replicas }}
+{{- $founders := int $values.founders }}
+{{- $needed := min $founders (div (add $founders 3) 2) }}
+{{- if or (dig "membership" "bootstrapWithMajority" false (default dict $values.settings)) (contains "BOOTSTRAP_WITH_MAJORITY" (toJson $values.extraEnv)) }}
+{{- $needed = add1 (div $founders 2) }}
+{{- end }}
+{{- if and .Release.IsInstall (gt $replicas 0) (lt $replicas $needed) }}
+{{- fail (printf "replicas is %d, but a new cluster starts only with %d of its %d founders: set founders: %d" $replicas $needed $founders $replicas) }}
+{{- end }}
+
+{{- if ge (int $values.drainSeconds) (int (default 30 $values.terminationGracePeriodSeconds)) }}
+{{- fail (printf "drainSeconds is %v, so pods are killed before they stop: raise terminationGracePeriodSeconds (%v) above it" $values.drainSeconds $values.terminationGracePeriodSeconds) }}
+{{- end }}
+{{- if regexMatch "^127\\.|^\\[::1\\]$" $values.listenHost }}
+{{- fail (printf "listenHost is %s, which no other pod can reach: use 0.0.0.0 or [::]" $values.listenHost) }}
+{{- end }}
+{{- if regexMatch ":[^/@]*$" $values.image.repository }}
+{{- fail (printf "image.repository is %s: put its end into image.tag or image.digest" $values.image.repository) }}
+{{- end }}
+{{- if not (regexMatch "^[a-z0-9][a-z0-9-]*$" (include "kvorum.fullname" .)) }}
+{{- fail (printf "%s cannot name a service: set fullnameOverride to lower-case letters, digits and dashes" (include "kvorum.fullname" .)) }}
+{{- end }}
+{{- range $label, $own := include "kvorum.selector" . | fromYaml }}
+{{- if ne (dig $label $own (default dict $values.podLabels) | toString) (toString $own) }}
+{{- fail (printf "podLabels changes %s, by which the chart selects its pods: remove it" $label) }}
+{{- end }}
+{{- end }}
+{{- $security := include "kvorum.podSecurity" . | fromYaml }}
+{{- if and $security.runAsNonRoot (eq (toString $security.runAsUser) "0") }}
+{{- fail "podSecurityContext.runAsUser is 0: set another user, or runAsNonRoot: false" }}
+{{- end }}
+
+{{- include "kvorum.checkPod" (dict "prefix" "" "values" $values "volumes" (list "data" "settings" "join" "tmp" "tls" "peer-tls")) }}
+{{- with $values.backup }}
+{{- if .enabled }}
+{{- include "kvorum.checkPod" (dict "prefix" "backup." "values" . "volumes" (list "tmp" "tls" "encrypt-key" (ternary "backup" "" (not (empty .claim))))) }}
+{{- $to := printf "%s/" (clean (default "" .to)) }}
+{{- $isWritable := and .claim (hasPrefix "/backup/" $to) }}
+{{- range .extraVolumeMounts }}
+{{- $isWritable = or $isWritable (and (not .readOnly) (hasPrefix (printf "%s/" (clean .mountPath)) $to)) }}
+{{- end }}
+{{- if and (hasPrefix "/" $to) (not $isWritable) }}
+{{- fail (printf "backup.to is %s, which is on no writable volume: set backup.claim" .to) }}
+{{- end }}
+{{- end }}
+{{- end }}
