@@ -108,8 +108,7 @@ export class Contender {
     } catch (error) {
       try {
         // Clean up without the client's timeout, which may already have expired.
-        const { identity, caller } = this.#options;
-        await undo(contention, { identity, caller });
+        await undo(contention, withoutTimeout(this.#options));
       } catch (failure) {
         // If the cleanup fails, the queue entry expires with its lease.
         if (!(failure instanceof KvError)) throw failure;
@@ -122,10 +121,10 @@ export class Contender {
     const sentAtMs = this.#ports.clock.monotonicMs();
     const command = { type: 'leaseGrant', id: NO_WRITE_ID, lease: 0n, ttlMs } as const;
     const granted = await write(this.#service, command, 'lease', this.#options);
-    const { identity, caller } = this.#options;
+    const options = withoutTimeout(this.#options);
     return new LeaseKeeper({
       calls: {
-        keepAlive: (id, { timeoutMs }) => this.#service.leases.keepAlive(id, { timeoutMs, identity, caller }),
+        keepAlive: (id, { timeoutMs }) => this.#service.leases.keepAlive(id, { ...options, timeoutMs }),
       },
       ports: this.#ports,
       // This signal never aborts: the caller closes the keeper.
@@ -137,13 +136,18 @@ export class Contender {
   }
 }
 
+const withoutTimeout = ({ identity, caller, request }: CallOptions): CallOptions => ({
+  identity,
+  caller,
+  request,
+});
+
 /** Adapts the service to the `RecipeStore` interface. `options` apply to every call. */
 export function recipeStoreOf(service: Service, ports: Ports, options: CallOptions): RecipeStore {
-  const { identity, caller } = options;
   return {
     txn: (body) => write(service, { type: 'txn', id: NO_WRITE_ID, ...body }, 'txn', options),
     range: (request) => service.range(request, options),
-    watch: (request, signal) => watchBatches(service, request, { identity, caller }, signal),
+    watch: (request, signal) => watchBatches(service, request, withoutTimeout(options), signal),
     waitBeforeRetry: (error, signal) => backoffOrThrow(error, signal, ports),
   };
 }

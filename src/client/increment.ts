@@ -1,8 +1,8 @@
 /**
  * Atomic integer counters, stored as decimal text.
  *
- * Invariant: increments that arrive while one is in flight for the same key are batched into the next
- * transaction. Callers that share a store therefore never conflict.
+ * Invariant: increments that arrive while one is in flight for the same key wait, and those of one group are
+ * batched into one transaction. Callers that share a `Counters` therefore never conflict.
  */
 import { invalidArgument } from '../errors.ts';
 import type { Key, KeyEntry, Store } from './types/store_types.ts';
@@ -11,6 +11,8 @@ import type { Key, KeyEntry, Store } from './types/store_types.ts';
 export type CounterStore = Pick<Store, 'getEntry' | 'txn'>;
 
 interface PendingIncrement {
+  readonly store: CounterStore;
+  readonly group: string;
   readonly by: number;
   readonly ttlMs: number | undefined;
   readonly resolve: (sum: number) => void;
@@ -18,19 +20,17 @@ interface PendingIncrement {
 }
 
 export class Counters {
-  readonly #store: CounterStore;
   /** Queued increments by key. A key is present while an increment is in flight for it. */
   readonly #queued = new Map<string, PendingIncrement[]>();
 
-  constructor(store: CounterStore) {
-    this.#store = store;
-  }
-
-  /** @throws KvError INVALID_ARGUMENT, or any transaction error */
-  add(key: Key, by: number, ttlMs: number | undefined): Promise<number> {
+  /**
+   * @param group Only increments of the same group share a transaction, which uses the first one's `store`.
+   * @throws KvError INVALID_ARGUMENT, or any transaction error
+   */
+  add(store: CounterStore, key: Key, by: number, ttlMs: number | undefined, group = ''): Promise<number> {
     if (!Number.isSafeInteger(by)) throw invalidArgument(`by is ${by}, allowed: whole numbers`);
     return new Promise((resolve, reject) => {
-      const addition = { by, ttlMs, resolve, reject };
+      const addition = { store, group, by, ttlMs, resolve, reject };
       const name = Buffer.from(key).toString('latin1');
       const waiting = this.#queued.get(name);
       if (waiting !== undefined) {
@@ -43,27 +43,30 @@ export class Counters {
   }
 
   async #drainQueue(name: string, key: Key): Promise<void> {
-    for (let additions = this.#queued.get(name) ?? []; additions.length > 0; ) {
-      this.#queued.set(name, []);
+    for (let waiting = this.#queued.get(name) ?? []; waiting.length > 0; ) {
+      const { store, group } = waiting[0]!;
+      const additions = waiting.filter((one) => one.group === group);
+      const others = waiting.filter((one) => one.group !== group);
+      this.#queued.set(name, others);
       try {
-        await this.#applyBatch(key, additions);
+        await this.#applyBatch(store, key, additions);
       } catch (error) {
         for (const { reject } of additions) reject(error);
       }
-      additions = this.#queued.get(name) ?? [];
+      waiting = this.#queued.get(name) ?? [];
     }
     this.#queued.delete(name);
   }
 
-  async #applyBatch(key: Key, additions: readonly PendingIncrement[]): Promise<void> {
+  async #applyBatch(store: CounterStore, key: Key, additions: readonly PendingIncrement[]): Promise<void> {
     let remaining = additions;
-    for (let entry = await this.#store.getEntry(key); ; ) {
+    for (let entry = await store.getEntry(key); ; ) {
       const { possible, sums, ttlMs } = runningTotals(key, entry, remaining);
       // A retry must not apply increments that were already rejected.
       remaining = possible;
       const value = sums.at(-1);
       if (value === undefined) return;
-      const { succeeded, results } = await this.#store.txn({
+      const { succeeded, results } = await store.txn({
         compare: [{ key, modRevision: entry?.modRevision ?? 0 }],
         then: [{ type: 'put', key, value: String(value), ttlMs, ignoreLease: entry?.lease !== undefined }],
         else: [{ type: 'get', key }],

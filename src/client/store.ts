@@ -336,11 +336,13 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     try {
       const options = this.checked(OPTIONS.increment, input, extra);
       checkKey(key, core.limits.maxKeyBytes);
-      core.counters ??= new Counters(new KvStore(core, BYTES));
+      core.counters ??= new Counters();
       const { counters } = core;
       const { by = 1, ttlMs } = options;
       return Promise.resolve(
-        withSignalAndTimeout(options, true, core.ports.timers, () => counters.add(key, by, ttlMs)),
+        withSignalAndTimeout(options, true, core.ports.timers, () =>
+          counters.add(new KvStore(core, BYTES), key, by, ttlMs),
+        ),
       );
     } catch (error) {
       return Promise.reject(error);

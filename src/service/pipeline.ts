@@ -60,7 +60,6 @@ export interface Middleware {
 type CallOptionsOf<Args extends readonly unknown[]> = (...args: Args) => CallOptions | undefined;
 
 /** Selectors that pick the `CallOptions` out of a method's arguments, by position. */
-const noOptions = (_?: unknown): undefined => undefined;
 const firstArg = (options?: CallOptions): CallOptions | undefined => options;
 const secondArg = (_: unknown, options?: CallOptions): CallOptions | undefined => options;
 const thirdArg = (_: unknown, __: unknown, options?: CallOptions): CallOptions | undefined => options;
@@ -124,7 +123,7 @@ export function withMiddleware(service: Service, clock: Clock, middleware: reado
     range: intercepted('range', service.range.bind(service), secondArg),
     rangePage: intercepted('rangePage', service.rangePage.bind(service), secondArg),
     watch: intercepted('watch', service.watch.bind(service), thirdArg),
-    status: intercepted('status', service.status.bind(service), noOptions),
+    status: intercepted('status', service.status.bind(service), firstArg),
     knownMembers: () => service.knownMembers(),
     summary: () => service.summary(),
     lineage: () => service.lineage(),

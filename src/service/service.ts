@@ -292,7 +292,7 @@ export interface Service {
   readonly leases: LeaseService;
   readonly quotas: QuotaService;
   readonly upgrade: UpgradeService;
-  status(): NodeStatus;
+  status(options?: CallOptions): NodeStatus;
   /**
    * Returns this node's possibly stale member list. The same array is returned until the members or their
    * addresses change.

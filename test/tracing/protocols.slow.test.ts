@@ -200,6 +200,21 @@ if (binaries !== undefined) {
       await store.close();
     }
   });
+
+  test('an increment and a watch over NATS have spans in the trace that they bring', async () => {
+    const client = await connectNats({ servers: nats.address });
+    for (const [call, name, traceId] of [
+      ['increment', 'kvorum/write', 'c'.repeat(32)],
+      ['watch', 'kvorum/watch', 'd'.repeat(32)],
+    ] as const) {
+      const headers = natsHeaders();
+      headers.set('Content-Type', 'application/json');
+      headers.set('traceparent', `00-${traceId}-${'b'.repeat(16)}-01`);
+      await client.request(`kvorum.main.v1.${call}`, '{"key":"n"}', { headers, timeout: 5_000 });
+      await eventually(name, () => receiver.trace(traceId).find((span) => span.name === name));
+    }
+    await client.close();
+  });
 }
 
 test.run();

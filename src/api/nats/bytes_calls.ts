@@ -36,7 +36,7 @@ export async function handleBinaryCall(
   const reader = new ByteReader(call.message.data);
   const open = streamOpenerFor(opcode);
   if (open !== undefined) {
-    respondWithStream(parts, call, BINARY_FORMAT, identity, (output) => open(output, 0, reader));
+    respondWithStream(parts, call, BINARY_FORMAT, { identity, request }, (output) => open(output, 0, reader));
     return undefined;
   }
   const { memory, maxPayloadBytes } = parts.output;

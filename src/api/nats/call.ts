@@ -2,7 +2,6 @@
 import type { Limits } from '../../config.ts';
 import type { BusMessage } from '../../nats/bus.ts';
 import type { Ports } from '../../ports.ts';
-import type { Identity } from '../../security/identity.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import { requestContextOf } from '../request_contexts.ts';
@@ -46,12 +45,8 @@ export function authenticateCall(
   { message }: Call,
 ): Promise<CallOptions> {
   const header = (name: string): string | undefined => headerOf(message, name);
-  return callOptionsOf(service, {
-    header,
-    context: requestContextOf(header),
-    room: output.memory,
-    caller: NATS_CALLER,
-  });
+  const base = { room: output.memory, caller: NATS_CALLER, request: requestContextOf(header) };
+  return callOptionsOf(service, { header }, base);
 }
 
 /**
@@ -62,14 +57,14 @@ export function respondWithStream(
   { service, ports, output, streams }: CallDependencies,
   { endpoint, reply }: Call,
   form: ResponseFormat,
-  identity: Identity | undefined,
+  options: CallOptions,
   open: (output: StreamOutput) => DoorStream,
 ): void {
   const messages = streams.open(reply, output, (error) => {
     if (error !== undefined) endpoint.recordError(error);
   });
   try {
-    new FrameOutput({ service, ports }, identity, form, messages).run(open);
+    new FrameOutput({ service, ports }, options, form, messages).run(open);
   } catch (error) {
     messages.end(error, form);
   }

@@ -1,10 +1,10 @@
 /** Handles JSON calls over NATS by running the REST door's routes without HTTP. */
+import { Counters } from '../../client/increment.ts';
 import { KvError } from '../../errors.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
 import type { HttpHeaders, HttpResponse } from '../http/exchange.ts';
 import { WATCH_QUERY, watchRequestOf } from '../rest/routes/watch_route.ts';
-import { DoorCounters } from '../rest/routing/counters.ts';
 import { parseParams, type Route, type RouteDependencies } from '../rest/routing/route.ts';
 import { runRoute } from '../rest/run_route.ts';
 import { MAX_CREDIT_BYTES } from '../tcp/stream_output.ts';
@@ -36,7 +36,7 @@ export class JsonCalls {
       limits,
       ports,
       name: 'nats',
-      counters: new DoorCounters(service, limits, 'nats'),
+      counters: new Counters(),
     };
   }
 
@@ -90,11 +90,11 @@ export class JsonCalls {
   async #watch(call: Call): Promise<void> {
     const fields = parseFields(call.message, Object.keys(WATCH_QUERY));
     const request = watchRequestOf(parseParams(WATCH_QUERY, (name) => fields.get(name)));
-    const { identity } = await authenticateCall(this.#deps, call);
+    const options = await authenticateCall(this.#deps, call);
     const payload = new ByteWriter().varint(0).varint(MAX_CREDIT_BYTES);
     writeWatch(payload, request);
     const reader = new ByteReader(payload.finish());
-    respondWithStream(this.#deps, call, JSON_FORMAT, identity, (output) => openWatch(output, 0, reader));
+    respondWithStream(this.#deps, call, JSON_FORMAT, options, (output) => openWatch(output, 0, reader));
   }
 }
 

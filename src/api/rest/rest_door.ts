@@ -1,8 +1,8 @@
 /** The REST API under `/v1`, for plain HTTP clients. routes.ts lists its routes. */
+import { Counters } from '../../client/increment.ts';
 import { KvError } from '../../errors.ts';
 import type { HttpHandler, HttpRequest, HttpResponse } from '../http/exchange.ts';
 import { ROUTES } from './routes.ts';
-import { DoorCounters } from './routing/counters.ts';
 import { HttpProblem, sendProblem } from './routing/problem.ts';
 import type { RouteDependencies } from './routing/route.ts';
 import { RouteTable } from './routing/route_table.ts';
@@ -19,7 +19,7 @@ export interface RestOptions extends Omit<RouteDependencies, 'counters'> {
 }
 
 export function restDoor({ service, limits, ports, others, onError }: RestOptions): HttpHandler {
-  const door = { service, limits, ports, counters: new DoorCounters(service, limits) };
+  const door = { service, limits, ports, counters: new Counters() };
   return (request, response) => {
     if (!request.path.startsWith(PREFIX)) {
       others(request, response);

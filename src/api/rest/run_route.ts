@@ -15,14 +15,12 @@ export async function runRoute(
   request: HttpRequest,
   response: HttpResponse,
 ): Promise<void> {
-  const options = route.authenticates
-    ? {}
-    : await callOptionsOf(door.service, {
-        header: (name) => request.header(name),
-        room: request.room,
-        caller: callerOf(door.name ?? 'rest', request.remote),
-        context: request.context,
-      });
+  const base = {
+    room: request.room,
+    caller: callerOf(door.name ?? 'rest', request.remote),
+    request: request.context,
+  };
+  const options = route.authenticates ? base : await callOptionsOf(door.service, request, base);
   const id = writeIdFromHeader(request, route.isKeyed === true, door.limits);
   await route.run({ door, path, request, answer: response, options, id });
 }

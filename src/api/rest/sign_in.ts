@@ -6,7 +6,7 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
-import { type Caller, callerOf } from '../../service/caller.ts';
+import type { Caller } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { CallOptions, LoginResult, Service } from '../../service/service.ts';
 import { parseBearerToken } from '../bearer.ts';
@@ -21,28 +21,32 @@ export const LOGIN_ROUTE: Route = jsonRoute({
   summary: 'Gives a token to the name and password of the request, or to a token that is still valid.',
   authenticates: true,
   answer: component('Login', z.object({ token: z.string() })),
-  async handle({ door: { service, name = 'rest' }, request }) {
-    const caller = callerOf(name, request.remote);
+  async handle({ door: { service }, request, options }) {
     const { basic = '', token: earlier } = credentialsOf(request);
     const { token } = await (earlier === undefined
-      ? signIn(service, basic, caller)
-      : service.auth.renew(earlier, { caller }));
+      ? signIn(service, basic, options)
+      : service.auth.renew(earlier, options));
     if (token === '') throw new KvError('UNSUPPORTED', 'this node verifies tokens and issues none');
     return { token };
   },
 });
 
-type RequestWithCaller = Pick<HttpRequest, 'header' | 'room' | 'context'> & { readonly caller: Caller };
+type Headers = Pick<HttpRequest, 'header'>;
 
-/** @throws KvError AUTH_FAILED, UNAUTHENTICATED */
-export async function callOptionsOf(service: Service, request: RequestWithCaller): Promise<CallOptions> {
-  const { room, caller, context } = request;
-  const base = { room, caller, request: context };
+/**
+ * Adds the identity to `base`, the options that every service call of the request carries.
+ * @throws KvError AUTH_FAILED, UNAUTHENTICATED
+ */
+export async function callOptionsOf(
+  service: Service,
+  request: Headers,
+  base: CallOptions & { readonly caller: Caller },
+): Promise<CallOptions> {
   const { basic, token } = credentialsOf(request);
-  if (token !== undefined) return { ...base, identity: await service.auth.identify(token, { caller }) };
-  if (basic === undefined) return { ...base, identity: certificateUser(service, caller) };
+  if (token !== undefined) return { ...base, identity: await service.auth.identify(token, base) };
+  if (basic === undefined) return { ...base, identity: certificateUser(service, base.caller) };
   try {
-    return { ...base, identity: (await signIn(service, basic, caller)).identity };
+    return { ...base, identity: (await signIn(service, basic, base)).identity };
   } catch (error) {
     // If authentication is disabled, ignore the credentials and serve the request.
     if (error instanceof KvError && error.code === 'AUTH_NOT_ENABLED') return base;
@@ -51,7 +55,7 @@ export async function callOptionsOf(service: Service, request: RequestWithCaller
 }
 
 /** Extracts Basic credentials or a token. Both are undefined if the request has neither. */
-function credentialsOf(request: Pick<RequestWithCaller, 'header'>): {
+function credentialsOf(request: Headers): {
   readonly basic?: string | undefined;
   readonly token?: string | undefined;
 } {
@@ -64,9 +68,9 @@ function credentialsOf(request: Pick<RequestWithCaller, 'header'>): {
 }
 
 /** @throws KvError AUTH_FAILED, AUTH_NOT_ENABLED */
-function signIn(service: Service, credentials: string, caller: Caller): Promise<LoginResult> {
+function signIn(service: Service, credentials: string, options: CallOptions): Promise<LoginResult> {
   const pair = Buffer.from(credentials, 'base64').toString();
   const colon = pair.indexOf(':');
   if (colon < 0) throw new KvError('AUTH_FAILED', 'Basic authentication takes NAME:PASSWORD, in base64');
-  return service.auth.authenticate(pair.slice(0, colon), pair.slice(colon + 1), { caller });
+  return service.auth.authenticate(pair.slice(0, colon), pair.slice(colon + 1), options);
 }

@@ -4,7 +4,7 @@ import type { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
-import type { Service } from '../../service/service.ts';
+import type { CallOptions, Service } from '../../service/service.ts';
 import type { ByteWriter } from '../../wire/bytes/varint.ts';
 import type { WatchBatch } from '../../wire/messages/messages.ts';
 
@@ -12,6 +12,7 @@ export interface StreamOutput {
   readonly context: { readonly service: Service; readonly ports: Ports };
   readonly identity: Identity | undefined;
   readonly caller: Caller | undefined;
+  readonly request?: CallOptions['request'];
   readonly out: ByteWriter;
   /** If false, the stream must stop writing until the connection calls its `onDrain`. */
   readonly hasRoom: boolean;

@@ -61,7 +61,8 @@ class WatchStream implements DoorStream {
       deliver: (batch: WatchBatch) => this.deliver(batch),
       end: (error: Error) => this.end(asKvError(error)),
     };
-    this.output.context.service.watch(this.request, sink, { identity: this.output.identity }).then(
+    const { context, identity, caller, request } = this.output;
+    context.service.watch(this.request, sink, { identity, caller, request }).then(
       (handle) => this.onOpened(handle),
       (error) => this.end(asKvError(error)),
     );

@@ -7,7 +7,7 @@ import type { KvError } from '../../../errors.ts';
 import type { Ports } from '../../../ports.ts';
 import type { Identity } from '../../../security/identity.ts';
 import { NATS_CALLER } from '../../../service/caller.ts';
-import type { Service } from '../../../service/service.ts';
+import type { CallOptions, Service } from '../../../service/service.ts';
 import { ByteWriter } from '../../../wire/bytes/varint.ts';
 import { endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../../wire/client/client_frames.ts';
 import type { BatchEncoder, DoorStream, StreamOutput } from '../../tcp/stream_output.ts';
@@ -20,6 +20,7 @@ const OPCODE_OFFSET = 4;
 export class FrameOutput implements StreamOutput {
   readonly context: { readonly service: Service; readonly ports: Ports };
   readonly identity: Identity | undefined;
+  readonly request: CallOptions['request'];
   readonly caller = NATS_CALLER;
   readonly out = new ByteWriter();
   readonly #format: ResponseFormat;
@@ -28,13 +29,14 @@ export class FrameOutput implements StreamOutput {
 
   constructor(
     context: FrameOutput['context'],
-    identity: Identity | undefined,
+    { identity, request }: CallOptions,
     form: ResponseFormat,
     messages: MessageStream,
   ) {
     this.context = context;
     this.#format = form;
     this.identity = identity;
+    this.request = request;
     this.#messages = messages;
   }
 

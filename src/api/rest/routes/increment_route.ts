@@ -1,8 +1,16 @@
 /** Counters over HTTP: `POST /v1/increment`. */
 import * as z from 'zod';
+import type { CounterStore } from '../../../client/increment.ts';
+import { storedKeyOf } from '../../../client/requests/key_range.ts';
+import { BYTES, entryOf } from '../../../client/requests/operations.ts';
+import { txnBody, txnResponse } from '../../../client/requests/txn_form.ts';
+import type { CallOptions } from '../../../service/service.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { decodeBase64 } from '../../base64.ts';
+import { REQUEST_ID } from '../../request_contexts.ts';
+import { write } from '../../write.ts';
 import { component, count, encoding } from '../routing/components.ts';
-import { jsonRoute, type Route } from '../routing/route.ts';
+import { jsonRoute, type Route, type RouteDependencies } from '../routing/route.ts';
 
 const Increment = component(
   'Increment',
@@ -23,10 +31,26 @@ export const INCREMENT_ROUTE: Route = jsonRoute({
   summary: 'Adds to a whole number that stands as decimal text; a missing key counts as 0.',
   body: Increment,
   answer: component('Sum', z.object({ value: z.int().describe('After the addition.') })),
-  async handle({ door, options, body }) {
+  async handle({ door, request, options, body }) {
     const { key, keyEncoding, by, ttlMs } = body;
     const bytes = keyEncoding === undefined ? Buffer.from(key) : decodeBase64('key', key);
-    const counters = door.counters.forIdentity(options.identity);
-    return { value: await counters.add(bytes, by, ttlMs) };
+    // One transaction has one user, address, id and trace, so only requests that agree in them may share it.
+    const { identity, caller, request: context } = options;
+    const group = JSON.stringify([identity, caller, request.header(REQUEST_ID), context?.trace]);
+    return { value: await door.counters.add(counterStoreOf(door, options), bytes, by, ttlMs, group) };
   },
 });
+
+function counterStoreOf({ service, limits }: RouteDependencies, options: CallOptions): CounterStore {
+  return {
+    async getEntry(key) {
+      const newest = { level: 'linearizable', minRevision: 0, revision: 0 } as const;
+      const { record } = await service.get({ key: storedKeyOf(key, limits.maxKeyBytes), ...newest }, options);
+      return record && entryOf(record, BYTES);
+    },
+    async txn(request) {
+      const command = { type: 'txn', id: NO_WRITE_ID, ...txnBody(request, BYTES, limits) } as const;
+      return txnResponse(request, await write(service, command, 'txn', options), BYTES);
+    },
+  };
+}

@@ -33,5 +33,5 @@ export const STATUS_ROUTE: Route = jsonRoute({
   path: '/v1/status',
   summary: 'Shows what the node knows of itself and of its cluster.',
   answer: Status,
-  handle: ({ door }) => door.service.status(),
+  handle: ({ door, options }) => door.service.status(options),
 });

@@ -5,6 +5,7 @@
  * diverge.
  */
 import * as z from 'zod';
+import type { Counters } from '../../../client/increment.ts';
 import type { StoreLimits } from '../../../client/requests/operations.ts';
 import type { Limits } from '../../../config.ts';
 import { KvError } from '../../../errors.ts';
@@ -16,7 +17,6 @@ import type { DoorName } from '../../../service/caller.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import { flag } from './components.ts';
-import type { DoorCounters } from './counters.ts';
 import { jsonBody } from './json_body.ts';
 import { UnreadInput } from './unread_input.ts';
 
@@ -38,7 +38,7 @@ export interface RouteDependencies {
   readonly service: Service;
   readonly limits: Limits & StoreLimits;
   readonly ports: Ports;
-  readonly counters: DoorCounters;
+  readonly counters: Counters;
   /** The door name that calls are attributed to. Default: rest. */
   readonly name?: DoorName | undefined;
 }

@@ -1,0 +1,113 @@
+/** Tests that every service call of every route carries the request's id, trace context and address. */
+import * as assert from 'uvu/assert';
+import { ROUTES } from '../../../src/api/rest/routes.ts';
+import { silentLogger } from '../../../src/observability/logger.ts';
+import { type Server, startServer } from '../../../src/server.ts';
+import type { ServiceCall } from '../../../src/service/pipeline.ts';
+import { temporaryDirectory } from '../../end_to_end/processes.ts';
+import { test } from '../../suite.ts';
+import { RestClient } from './rest_client.ts';
+
+const TRACEPARENT = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`;
+const BASIC = `Basic ${btoa('root:pw')}`;
+/** What a route needs to get past its validation. The store may then reject the request. */
+const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
+  [/ByQuery/, 'key=k'],
+  [/grantLease/, 'ttl=1m'],
+  [/unlock|proclaim|resign/, 'lease=9'],
+  [/^lock|campaign/, 'wait=0'],
+  [/compact/, 'revision=1'],
+  [/Quota$/, 'prefix=q'],
+];
+const BODIES: Readonly<Record<string, object>> = {
+  txn: { compare: [], then: [{ type: 'get', key: 'k' }] },
+  batch: { operations: [{ type: 'delete', key: 'k' }] },
+  increment: { key: 'n' },
+  updateMember: {},
+};
+
+const calls: ServiceCall[] = [];
+let server: Server;
+let rest: RestClient;
+let bearer: string;
+test.before(async () => {
+  server = await startServer({
+    path: temporaryDirectory(),
+    logger: silentLogger,
+    config: {
+      server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' },
+      storage: { durability: 'os' },
+    },
+    middleware: [{ begin: (call) => void calls.push(call) }],
+  });
+  await server.whenLed(10_000);
+  const { auth } = server.service;
+  await auth.change({ type: 'userAdd', user: 'root', password: 'pw' });
+  await auth.change({ type: 'userGrantRole', user: 'root', role: 'root' });
+  await auth.change({ type: 'enable' });
+  rest = new RestClient(server.clientAddress);
+  bearer = `Bearer ${(await rest.json('login', { method: 'POST', headers: { authorization: BASIC } })).token}`;
+});
+test.after(() => server.stop());
+
+/** Sends a request, checks the context of its service calls, and returns their names. */
+async function callsOf(
+  id: string,
+  path: string,
+  init: RequestInit,
+  authorization = bearer,
+): Promise<string[]> {
+  calls.length = 0;
+  const headers = { authorization, 'x-request-id': id, traceparent: TRACEPARENT };
+  const response = await rest.request(path, { ...init, headers });
+  await response.body?.cancel();
+  assert.is(response.headers.get('x-request-id'), id);
+  for (const { operation, context, caller } of calls)
+    assert.equal(
+      [context?.id, context?.trace?.traceparent, caller?.address],
+      [id, TRACEPARENT, '127.0.0.1'],
+      `${id}: ${operation}`,
+    );
+  return calls.map(({ operation }) => operation).filter((operation) => operation !== 'auth.identify');
+}
+
+for (const { operationId, method, path } of ROUTES)
+  test(`${operationId} passes the request's context to every call`, async () => {
+    const query = QUERIES.find(([operations]) => operations.test(operationId))?.[1] ?? '';
+    const { peerAddress, clientAddress } = server;
+    const body = operationId === 'addMember' ? { peerAddress, clientAddress } : BODIES[operationId];
+    const target = `${path.replace('/v1/', '').replace(/\{\w+\}/, '9')}?${query}`;
+    const operations = await callsOf(operationId, target, {
+      method,
+      ...(body && { body: JSON.stringify(body) }),
+    });
+    assert.is(operations.length > 0, operationId !== 'getOpenApi', 'the request reaches the service');
+  });
+
+test('keeps the context when a request checks a password', async () => {
+  assert.equal(await callsOf('basic', 'login', { method: 'POST' }, BASIC), ['auth.authenticate']);
+  assert.equal(await callsOf('basic', 'kv/k', {}, BASIC), ['auth.authenticate', 'get']);
+});
+
+test('keeps the context while a request waits for a lock and gives up', async () => {
+  await callsOf('holder', 'locks/busy', { method: 'POST' });
+  const operations = await callsOf('waiter', 'locks/busy?wait=300ms', { method: 'POST' });
+  assert.equal([operations.includes('watch'), operations.at(-1)], [true, 'write']);
+});
+
+test('gives each of many increments its own write when they bring ids', async () => {
+  const ids = Array.from({ length: 20 }, (_, at) => `increment-${at}`);
+  calls.length = 0;
+  const increment = (id: string) =>
+    rest.json('increment', {
+      method: 'POST',
+      body: '{"key":"hot"}',
+      headers: { authorization: bearer, 'x-request-id': id },
+    });
+  const sums = await Promise.all(ids.map(increment));
+  assert.is(new Set(sums.map(({ value }) => value)).size, ids.length);
+  const writes = calls.filter(({ operation }) => operation === 'write');
+  assert.equal(writes.map(({ context }) => context?.id).sort(), ids.sort());
+});
+
+test.run();
