@@ -15,6 +15,7 @@ const PACKAGES = {
   etcd: 'etcd-server',
   etcdctl: 'etcd-client',
   'nats-server': 'nats-server',
+  nginx: 'nginx',
   'redis-server': 'redis-server',
   patroni: 'patroni',
   pg_ctlcluster: 'postgresql',
