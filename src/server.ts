@@ -228,7 +228,7 @@ async function startNodeAndDoors(
   const { logger, tracer } = options;
   const { clock } = ports;
   const observers = callObservers({ config, logger, clock, service: node.service, tracer });
-  const audit = await openAuditTrail(config.audit, { ports, logger, ...node.identity }).catch(stopNode);
+  const audit = await openAuditTrail(config.audit, { ports, logger, bus, ...node.identity }).catch(stopNode);
   onReplaced = audit.recordReplacement;
   const logins = new FailedLogins(config.rates);
   const limits = [logins, new CallerRateLimiter(config.rates), rates];

@@ -16,7 +16,7 @@ import { type Disk, DiskError } from '../storage/disk/disk.ts';
 import type { RecordSink } from './audit_middleware.ts';
 import { headText } from './chain.ts';
 import type { HeadSigner } from './head_keys.ts';
-import { LogWriter, MAX_UNSIGNED_MS } from './log_writer.ts';
+import { LogWriter } from './log_writer.ts';
 import { RecordQueue } from './record_queue.ts';
 
 /** Kept short so that queued records are freed while still in the garbage collector's young generation. */
@@ -72,6 +72,8 @@ export class AuditLog implements RecordSink {
       queue: this.#queue,
       signer: options.signer,
       onRemoveFailed: (name, error) => logger.warn(`the audit log could not remove ${name}`, { error }),
+      onFileLost: (name) =>
+        logger.error(`another program removed or changed ${name}; the audit log continues in a new file`),
     });
   }
 
@@ -183,10 +185,9 @@ export class AuditLog implements RecordSink {
     }
     if (this.#isClosing) return;
     this.#writeScheduled = false;
-    if (this.#isFailing) this.#scheduleWrite();
-    else if (!this.#queue.isEmpty) this.#scheduleWrite();
-    else if (this.#writer.isUnsynced) this.#setTimer(SYNC_INTERVAL_MS);
-    else if (this.#writer.isUnsigned) this.#setTimer(MAX_UNSIGNED_MS);
+    if (this.#isFailing || !this.#queue.isEmpty) this.#scheduleWrite();
+    // An idle log still syncs, signs, and checks that its file is in place.
+    else this.#setTimer(SYNC_INTERVAL_MS);
   }
 
   #onWriteSuccess(): void {

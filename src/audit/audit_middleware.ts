@@ -2,7 +2,8 @@
  * Records calls that arrive through a door: user, origin, operation and result.
  *
  * Writes, logins, administration and all denied calls are always recorded. Recording reads is optional. Lease
- * keep-alives are only counted, and the count is recorded once a minute.
+ * keep-alives are only counted, and the count is recorded once a minute. A continuous copy of the log
+ * is recorded when it starts and then once a minute.
  *
  * Invariants:
  * - Nothing is allocated for a call that is not recorded.
@@ -11,7 +12,10 @@
  */
 import { KvError, outcomeCode } from '../errors.ts';
 import type { Clock } from '../ports.ts';
+import type { Caller } from '../service/caller.ts';
 import type { Middleware, ServiceCall } from '../service/pipeline.ts';
+import type { LoginResult } from '../service/service.ts';
+import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
 import { type CallOrigin, callerFields } from './caller_fields.ts';
 import { isDenial } from './denials.ts';
 import { type AuditLevel, auditLevelOf, auditNameOf, describeCall } from './described_call.ts';
@@ -38,6 +42,8 @@ export interface AuditMiddlewareOptions {
   readonly reads: boolean;
   /** Whether calls that can't be recorded are rejected. */
   readonly required: boolean;
+  /** Returns HOST:PORT of the NATS server in use. */
+  readonly natsServer?: () => string | undefined;
   /**
    * Defers work until the responses of this event loop turn are sent. If unset, writes are recorded
    * immediately.
@@ -51,17 +57,29 @@ interface FinishedWrite {
   readonly answer: unknown;
 }
 
+/** How far a connection has copied the log, and when that was last recorded. */
+interface LogCopy {
+  readonly user: string | undefined;
+  readonly recordedMs: number;
+  next: number;
+}
+
 export class AuditMiddleware implements Middleware {
   readonly #log: RecordSink;
   readonly #clock: Clock;
   readonly #reads: boolean;
   readonly #required: boolean;
   readonly #afterResponses: AuditMiddlewareOptions['afterAnswers'];
+  readonly #natsServer: AuditMiddlewareOptions['natsServer'];
+  readonly #logCopies = new WeakMap<Caller, LogCopy>();
   #finishedWrites: FinishedWrite[] = [];
-  #lastCaller: CallOrigin & { readonly fields: string } = { fields: '' };
+  #lastCaller: CallOrigin & { readonly natsServer?: string | undefined; readonly fields: string } = {
+    fields: '',
+  };
   #keepAlives = { calls: 0, sinceMs: 0 };
 
-  constructor({ log, clock, reads, required, afterAnswers }: AuditMiddlewareOptions) {
+  constructor({ log, clock, reads, required, natsServer, afterAnswers }: AuditMiddlewareOptions) {
+    this.#natsServer = natsServer;
     this.#afterResponses = afterAnswers;
     this.#log = log;
     this.#clock = clock;
@@ -95,8 +113,28 @@ export class AuditMiddleware implements Middleware {
     if (!isWanted && !isDenial(result)) return;
     // Skip the door's internal reads: health checks, and the scan of the keys that a large delete removes.
     if (importance === 'read' && call.identity?.user === '') return;
+    if (operation === 'archiveLog' && error === undefined && this.#continuesCopy(call, answer as LogPage))
+      return;
     this.#recordWrites();
     this.#record(call, tookMs, result, answer);
+  }
+
+  /** Whether a page belongs to a copy that is on record. An archiver fetches many pages a second. */
+  #continuesCopy({ caller, identity, request }: ServiceCall, { entries }: LogPage): boolean {
+    if (caller === undefined || this.#reads) return false;
+    const { from } = request as LogPageRequest;
+    const [copy, nowMs, next] = [
+      this.#logCopies.get(caller),
+      this.#clock.monotonicMs(),
+      from + entries.length,
+    ];
+    const isNext = copy?.next === from && copy.user === identity?.user;
+    if (isNext && (entries.length === 0 || nowMs - copy.recordedMs < COUNTS_INTERVAL_MS)) {
+      copy.next = next;
+      return true;
+    }
+    this.#logCopies.set(caller, { user: identity?.user, recordedMs: nowMs, next });
+    return false;
   }
 
   /** Also runs before any other call is recorded, which keeps the records in order. */
@@ -110,8 +148,7 @@ export class AuditMiddleware implements Middleware {
   #record(call: ServiceCall, tookMs: number, result: string, answer: unknown): void {
     const { operation } = call;
     const described = describeCall(call, answer);
-    const who =
-      operation === 'auth.authenticate' ? callerFields(call, call.request) : this.#cachedCallerFields(call);
+    const who = this.#callerFields(call, answer);
     const revision = revisionOf(operation, answer);
     const revisionField = revision === undefined ? '' : `,"revision":${revision}`;
     const took = Math.round(tookMs * 10) / 10;
@@ -137,9 +174,20 @@ export class AuditMiddleware implements Middleware {
   }
 
   /** Caches the last result, because consecutive calls usually come from one connection. */
-  #cachedCallerFields({ identity, caller }: CallOrigin): string {
-    if (identity !== this.#lastCaller.identity || caller !== this.#lastCaller.caller)
-      this.#lastCaller = { identity, caller, fields: callerFields({ identity, caller }) };
+  #callerFields(call: ServiceCall, answer: unknown): string {
+    const { operation, caller } = call;
+    const natsServer = caller?.door === 'nats' ? this.#natsServer?.() : undefined;
+    if (operation === 'auth.authenticate') return callerFields(call, natsServer, call.request);
+    const identity =
+      operation === 'auth.renew' ? (answer as LoginResult | undefined)?.identity : call.identity;
+    const last = this.#lastCaller;
+    if (identity !== last.identity || caller !== last.caller || natsServer !== last.natsServer)
+      this.#lastCaller = {
+        identity,
+        caller,
+        natsServer,
+        fields: callerFields({ identity, caller }, natsServer),
+      };
     return this.#lastCaller.fields;
   }
 

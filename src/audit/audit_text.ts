@@ -32,6 +32,10 @@ export function jsonText(text: string): string {
   );
 }
 
+/** Formats a JSON field with its leading comma, or nothing if `text` is not a string. */
+export const textField = (name: string, text: unknown): string =>
+  typeof text === 'string' ? `,"${name}":${jsonText(toAuditText(text))}` : '';
+
 /** `jsonText(bytesToAuditText(bytes))`, with a fast path for plain ASCII. */
 export function jsonBytes(bytes: Uint8Array): string {
   if (bytes.length <= MAX_TEXT_BYTES) {

@@ -1,7 +1,7 @@
 /** Formats the caller's user name, authentication method and origin as JSON fields. */
 import type { Identity } from '../security/identity.ts';
 import type { Caller } from '../service/caller.ts';
-import { jsonText, toAuditText } from './audit_text.ts';
+import { textField } from './audit_text.ts';
 
 export interface CallOrigin {
   readonly identity?: Identity | undefined;
@@ -10,9 +10,14 @@ export interface CallOrigin {
 
 /**
  * Returns the JSON fields, each preceded by a comma.
- * @param claimedUser The unverified user name from a login attempt.
+ * @param natsServer HOST:PORT of the node's NATS server, which does not reveal the addresses of its clients.
+ * @param claimedUser The unverified user name from a login attempt or a certificate.
  */
-export function callerFields({ identity, caller }: CallOrigin, claimedUser?: unknown): string {
+export function callerFields(
+  { identity, caller }: CallOrigin,
+  natsServer?: string,
+  claimedUser?: unknown,
+): string {
   let fields = '';
   if (typeof claimedUser === 'string') fields = textField('user', claimedUser);
   else if (identity !== undefined && identity.user !== '') {
@@ -22,9 +27,8 @@ export function callerFields({ identity, caller }: CallOrigin, claimedUser?: unk
   }
   if (caller === undefined) return fields;
   fields += `,"door":"${caller.door}"`;
-  if (caller.address !== undefined) fields += textField('address', caller.address);
-  if (caller.certificateName !== undefined) fields += textField('certificate', caller.certificateName);
-  return fields;
+  const relay = caller.door === 'nats' && natsServer !== undefined ? `nats://${natsServer}` : undefined;
+  return (
+    fields + textField('address', caller.address ?? relay) + textField('certificate', caller.certificateName)
+  );
 }
-
-const textField = (name: string, text: string): string => `,"${name}":${jsonText(toAuditText(text))}`;

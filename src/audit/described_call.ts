@@ -6,14 +6,14 @@
  * - Operation names come from a fixed list.
  */
 
-import type { Command, Operation, TxnBody } from '../kv/model/command.ts';
-import { USER_SPACE_END } from '../kv/model/keyspace.ts';
+import type { Command, TxnBody } from '../kv/model/command.ts';
+import { USER_SPACE_END, userKey } from '../kv/model/keyspace.ts';
 import type { ServiceCall } from '../service/pipeline.ts';
 import { writtenCommand } from '../service/written_command.ts';
 import { actionOf } from '../wire/commands/actions.ts';
 import type { AuthRequest } from '../wire/messages/auth_messages.ts';
 import { AffectedKeys } from './affected_keys.ts';
-import { jsonText, toAuditText } from './audit_text.ts';
+import { jsonBytes, textField } from './audit_text.ts';
 
 /**
  * When a call is recorded:
@@ -30,7 +30,6 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
     'auth.identify': 'refusal',
     status: 'refusal',
     'leases.keepAlive': 'counted',
-    archiveLog: 'read',
     get: 'read',
     scan: 'read',
     range: 'read',
@@ -84,37 +83,49 @@ export interface CallDescription {
   readonly fields: string;
 }
 
-/** @param answer The result of a write, if there is one. */
+/** @param answer The result of the call, if it has one. */
 export function describeCall(
-  call: Pick<ServiceCall, 'operation' | 'request' | 'command'>,
+  call: Pick<ServiceCall, 'operation' | 'request' | 'argument' | 'command'>,
   answer: unknown,
 ): CallDescription {
-  const { operation, request } = call;
+  const { operation, request, argument } = call;
   if (operation === 'write') return describeWrite(writtenCommand(call), answer);
   if (operation === 'auth.change') return describeAuthChange(request as AuthRequest);
-  const name = auditNameOf(operation);
+  return { operation: auditNameOf(operation), fields: requestFields(operation, request, argument, answer) };
+}
+
+function requestFields(operation: string, request: unknown, argument: unknown, answer: unknown): string {
   switch (operation) {
     case 'auth.user':
     case 'auth.role':
-      return { operation: name, fields: textField('name', request) };
+      return textField('name', request);
     case 'memberPromote':
-    case 'memberUpdate':
     case 'memberRemove':
+      return numberField('member', request);
     case 'moveLeader':
-      return { operation: name, fields: numberField('member', request) };
+      return numberField('member', answer ?? request);
     case 'memberAdd':
-      return { operation: name, fields: textField('peerAddress', propertyOf(request, 'peerAddress')) };
+      return numberField('member', propertyOf(answer, 'id')) + addressFields(request);
+    case 'memberUpdate':
+      return numberField('member', request) + textField('peerAddress', argument) + addressFields(argument);
     case 'compact':
-      return { operation: name, fields: numberField('upTo', propertyOf(request, 'revision')) };
+      return numberField('upTo', propertyOf(request, 'revision'));
     case 'changeAlarm':
-      return { operation: name, fields: textField('action', request) };
+      return alarmFields(request, argument);
+    case 'leases.keepAlive':
     case 'leases.timeToLive':
-      return { operation: name, fields: typeof request === 'bigint' ? leaseField(request) : '' };
+      return typeof request === 'bigint' ? leaseField(request) : '';
     case 'quotas.set':
     case 'quotas.remove':
-      return { operation: name, fields: prefixField(request) };
+      return quotaFields(request, argument);
+    case 'upgrade.finish':
+      return numberField('level', propertyOf(answer, 'level'));
+    case 'archiveLog': {
+      const count = propertyOf(propertyOf(answer, 'entries'), 'length');
+      return numberField('fromIndex', propertyOf(request, 'from')) + numberField('entries', count);
+    }
     default:
-      return { operation: name, fields: rangeFields(operation, request) };
+      return rangeFields(operation, request);
   }
 }
 
@@ -126,14 +137,19 @@ function describeWrite(command: Command | undefined, answer: unknown): CallDescr
       const keys = new AffectedKeys();
       keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
       const lease = operation.type === 'put' && operation.lease !== 0n ? leaseField(operation.lease) : '';
-      return { operation: operation.type, fields: keys.fields() + lease };
+      const setsTtl = operation.type === 'touch' || (operation.type === 'put' && operation.ttlMs > 0);
+      const ttl = setsTtl ? numberField('ttlMs', operation.ttlMs) : '';
+      return { operation: operation.type, fields: keys.fields() + lease + ttl };
     }
     case 'txn':
-      return describeTxn(command, propertyOf(answer, 'succeeded'));
+      return describeTxn(command, answer);
     case 'leaseGrant': {
       const granted = propertyOf(answer, 'lease');
       const lease = typeof granted === 'bigint' ? granted : command.lease;
-      return { operation: 'leaseGrant', fields: leaseField(lease) };
+      return {
+        operation: 'leaseGrant',
+        fields: leaseField(lease) + numberField('ttlMs', propertyOf(answer, 'ttlMs') ?? command.ttlMs),
+      };
     }
     case 'leaseRevoke':
       return { operation: 'leaseRevoke', fields: leaseField(command.lease) };
@@ -144,11 +160,11 @@ function describeWrite(command: Command | undefined, answer: unknown): CallDescr
     case 'compact':
       return { operation: 'compact', fields: numberField('upTo', command.revision) };
     case 'alarm':
-      return { operation: 'alarm', fields: textField('action', command.action) };
+      return { operation: 'alarm', fields: alarmFields(command.action, command.alarm) };
     case 'quota':
       return {
         operation: command.limits === undefined ? 'quotaRemove' : 'quotaSet',
-        fields: prefixField(command.prefix),
+        fields: quotaFields(command.prefix, command.limits),
       };
     default:
       return { operation: command.type, fields: '' };
@@ -159,12 +175,11 @@ function describeWrite(command: Command | undefined, answer: unknown): CallDescr
  * Describes the executed branch, or both branches if neither ran. Lists written keys first, then keys that
  * are only read or compared.
  */
-function describeTxn(txn: TxnBody, succeeded: unknown): CallDescription {
+function describeTxn(txn: TxnBody, answer: unknown): CallDescription {
   const keys = new AffectedKeys();
   const readKeys = new AffectedKeys();
-  if (succeeded !== false) addOperations(txn.success, keys, readKeys);
-  if (succeeded !== true) addOperations(txn.failure, keys, readKeys);
-  for (const { key, end } of txn.compares) readKeys.add(key, end);
+  addTxnKeys(txn, answer, keys, readKeys);
+  const succeeded = propertyOf(answer, 'succeeded');
   const readFields = readKeys.fields();
   const branch = typeof succeeded === 'boolean' ? `,"succeeded":${succeeded}` : '';
   return {
@@ -173,15 +188,16 @@ function describeTxn(txn: TxnBody, succeeded: unknown): CallDescription {
   };
 }
 
-function addOperations(operations: readonly Operation[], keys: AffectedKeys, readKeys: AffectedKeys): void {
-  for (const operation of operations) {
-    if (operation.type === 'txn') {
-      addOperations(operation.success, keys, readKeys);
-      addOperations(operation.failure, keys, readKeys);
-      for (const { key, end } of operation.compares) readKeys.add(key, end);
-    } else if (operation.type === 'range') readKeys.add(operation.key, operation.end);
+function addTxnKeys(txn: TxnBody, result: unknown, keys: AffectedKeys, readKeys: AffectedKeys): void {
+  const [succeeded, results] = [propertyOf(result, 'succeeded'), propertyOf(result, 'results')];
+  const operations =
+    succeeded === undefined ? [...txn.success, ...txn.failure] : succeeded ? txn.success : txn.failure;
+  for (const [at, operation] of operations.entries()) {
+    if (operation.type === 'txn') addTxnKeys(operation, propertyOf(results, at), keys, readKeys);
+    else if (operation.type === 'range') readKeys.add(operation.key, operation.end);
     else keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
   }
+  for (const { key, end } of txn.compares) readKeys.add(key, end);
 }
 
 function describeAuthChange(change: AuthRequest): CallDescription {
@@ -189,6 +205,8 @@ function describeAuthChange(change: AuthRequest): CallDescription {
     change.type === 'enable' ? 'authEnable' : change.type === 'disable' ? 'authDisable' : change.type;
   let fields = '';
   if ('user' in change) fields += textField('name', change.user);
+  if (change.type === 'userAdd' || change.type === 'userChangePassword')
+    fields += `,"hasPassword":${change.password !== undefined}`;
   if ('role' in change) fields += textField('role', change.role);
   if (change.type === 'roleGrant' || change.type === 'roleRevoke') {
     const { key, end } = change.type === 'roleGrant' ? change.grant : change;
@@ -212,12 +230,9 @@ function rangeFields(operation: string, request: unknown): string {
   return keys.fields();
 }
 
-function propertyOf(object: unknown, name: string): unknown {
+function propertyOf(object: unknown, name: string | number): unknown {
   return typeof object === 'object' && object !== null ? Reflect.get(object, name) : undefined;
 }
-
-const textField = (name: string, text: unknown): string =>
-  typeof text === 'string' ? `,"${name}":${jsonText(toAuditText(text))}` : '';
 
 const numberField = (name: string, value: unknown): string =>
   typeof value === 'number' && Number.isSafeInteger(value) ? `,"${name}":${value}` : '';
@@ -225,9 +240,18 @@ const numberField = (name: string, value: unknown): string =>
 /** Written as a string, because a 64-bit lease id does not fit a JSON number. */
 const leaseField = (lease: bigint): string => `,"lease":"${lease}"`;
 
-function prefixField(prefix: unknown): string {
+const addressFields = (addresses: unknown): string =>
+  ['peerAddress', 'clientAddress'].map((name) => textField(name, propertyOf(addresses, name))).join('');
+
+const alarmFields = (action: unknown, alarm: unknown): string =>
+  textField('action', action) +
+  textField('alarm', propertyOf(alarm, 'type')) +
+  numberField('member', propertyOf(alarm, 'member'));
+
+function quotaFields(prefix: unknown, limits: unknown): string {
   if (!(prefix instanceof Uint8Array)) return '';
-  const keys = new AffectedKeys();
-  keys.add(prefix, undefined);
-  return keys.fields().replace('"keys":[', '"prefix":').replace(/\]$/, '');
+  const fields = ['maxBytes', 'maxKeys', 'maxRequestsPerSecond'].map((name) =>
+    numberField(name, propertyOf(limits, name)),
+  );
+  return `,"prefix":${jsonBytes(userKey(prefix))}${fields.join('')}`;
 }

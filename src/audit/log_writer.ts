@@ -11,18 +11,20 @@
  * - With a signing key, at most `MAX_UNSIGNED_RECORDS` records follow a signed head, and they span at most
  *   `MAX_UNSIGNED_MS`.
  * - A file is removed only after the record of its removal is on disk.
+ * - Each write is preceded by a check that the file is in place and has its size. Otherwise the chain
+ *   continues in a new file, so that verification reports what is missing.
  */
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { KvError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import type { AuditSettings } from '../settings/audit_settings.ts';
-import type { Disk, DiskFile } from '../storage/disk/disk.ts';
+import { type Disk, DiskError, type DiskFile } from '../storage/disk/disk.ts';
 import { jsonText } from './audit_text.ts';
 import { type ChainedRecord, chainedLine, FIRST_HASH, headText } from './chain.ts';
 import type { HeadSigner } from './head_keys.ts';
 import { fileName, type LogFile, listFileNumbers, readFirstRecord, readTail } from './log_files.ts';
-import type { RecordQueue } from './record_queue.ts';
+import type { QueuedRecord, RecordQueue } from './record_queue.ts';
 
 export const MAX_UNSIGNED_RECORDS = 1_000;
 export const MAX_UNSIGNED_MS = 60_000;
@@ -31,6 +33,8 @@ const DAY_MS = 86_400_000;
 const BATCH_CHARACTERS = 128 * 1024;
 const TORN_TEXT_LENGTH = 1_000;
 const FORMAT = 1;
+/** Files that are lost more often than this count as a disk failure, which bounds the number of new files. */
+const MIN_LOSS_INTERVAL_MS = 1_000;
 
 export interface LogWriterOptions {
   readonly disk: Disk;
@@ -41,9 +45,11 @@ export interface LogWriterOptions {
   readonly signer: HeadSigner | undefined;
   /** Called when an old file cannot be removed. The writer retries at the next rotation. */
   readonly onRemoveFailed: (name: string, error: unknown) => void;
+  /** Called when another program has removed, renamed, replaced or resized the current file. */
+  readonly onFileLost: (name: string) => void;
 }
 
-type RotationReason = 'start' | 'size' | 'day' | 'sync failed';
+type RotationReason = 'start' | 'size' | 'day' | 'sync failed' | 'file lost';
 
 export class LogWriter {
   readonly #options: LogWriterOptions;
@@ -59,7 +65,16 @@ export class LogWriter {
   /** True until the current file gets its first queued record. Rotating before that would be pointless. */
   #isFresh = false;
   #head: ChainedRecord = { sequence: 0, hash: FIRST_HASH };
+  /** The last record of the last complete write. */
+  #writtenHead = this.#head;
   #unwritten: Buffer | undefined;
+  /** The records taken from the queue, until they are written. */
+  #batch: readonly QueuedRecord[] = [];
+  /** True while a failed write may have left bytes after `#endBytes`. */
+  #isWriting = false;
+  #lostMs = Number.NEGATIVE_INFINITY;
+  /** True if the directory may be a different one than the one that is locked. */
+  #mustRelock = false;
   #torn: Buffer | undefined;
   /** Set after reopening a log. The previous process's records are signed before new ones are added. */
   #isResuming = false;
@@ -82,9 +97,6 @@ export class LogWriter {
   /** The newest record that is written or about to be. */
   get head(): ChainedRecord {
     return this.#head;
-  }
-  get isUnsynced(): boolean {
-    return this.#unsynced;
   }
   get isUnsigned(): boolean {
     return this.#options.signer !== undefined && this.#unsigned > 0;
@@ -118,6 +130,7 @@ export class LogWriter {
     if (record === undefined)
       throw new KvError('CORRUPT', `${this.#path(last.number)} is no audit log: move its folder elsewhere`);
     this.#head = record;
+    this.#writtenHead = record;
     if (last.number < this.#number) {
       // The process crashed between creating a file and writing its first record. Start that file again.
       this.#closedFiles.push(last);
@@ -137,12 +150,14 @@ export class LogWriter {
    */
   async step(ending = false): Promise<boolean> {
     await this.open();
-    if (this.#unwritten !== undefined) await this.#write(this.#unwritten);
+    const isIdle = this.#options.queue.isEmpty && this.#batch.length === 0;
+    if ((isIdle || this.#unwritten !== undefined) && (await this.#isFileLost())) await this.#abandonFile();
+    else if (this.#unwritten !== undefined) await this.#write(this.#unwritten);
     else if (this.#removing) await this.#removeOldest();
     else if (this.#file === undefined) await this.#startFile();
     else if (this.#isResuming) this.#resume();
     else if (this.#retentionDue) this.#applyRetention();
-    else if (this.#options.queue.isEmpty) return this.#signIfDue(ending);
+    else if (isIdle && this.#options.queue.isEmpty) return this.#signIfDue(ending);
     else await this.#chainNextBatch(this.#file);
     return true;
   }
@@ -166,18 +181,58 @@ export class LogWriter {
   async close(): Promise<void> {
     await this.#file?.close();
     this.#file = undefined;
-    await this.#lock?.release();
+    const lock = this.#lock;
     this.#lock = undefined;
+    await lock?.release();
+  }
+
+  async #isFileLost(): Promise<boolean> {
+    if (this.#file?.sizeAtPath === undefined) return false;
+    const sizeBytes = await this.#file.sizeAtPath();
+    if (sizeBytes === undefined || sizeBytes < this.#endBytes) return true;
+    return sizeBytes > this.#endBytes && !this.#isWriting && this.#torn === undefined;
+  }
+
+  /** Drops the unwritten lines. Their records are chained again, after the first record of the next file. */
+  async #abandonFile(): Promise<void> {
+    const { clock, onFileLost } = this.#options;
+    const path = this.#path(this.#number);
+    if (clock.monotonicMs() - this.#lostMs < MIN_LOSS_INTERVAL_MS)
+      throw new DiskError('IO', path, `${path}: removed or changed right after it was created`);
+    this.#lostMs = clock.monotonicMs();
+    onFileLost(fileName(this.#number));
+    this.#head = this.#writtenHead;
+    this.#unwritten = undefined;
+    this.#torn = undefined;
+    this.#isResuming = false;
+    this.#removing = false;
+    this.#mustRelock = true;
+    await this.#rotate('file lost');
+  }
+
+  /** Creates and locks the directory again, and skips the numbers of any files that appeared in it. */
+  async #relock(): Promise<void> {
+    const { disk, directory } = this.#options;
+    this.#mustRelock = true;
+    await this.close();
+    await disk.makeDirectory(directory);
+    this.#lock = await disk.lock(directory);
+    this.#number = Math.max(this.#number, ((await listFileNumbers(disk, directory)).at(-1) ?? 0) + 1);
+    this.#mustRelock = false;
   }
 
   async #write(bytes: Buffer): Promise<void> {
     const file = this.#file!;
+    this.#isWriting = true;
     await file.write([bytes], this.#endBytes);
     const endBytes = this.#endBytes + bytes.length;
     if (this.#torn !== undefined && file.sizeBytes() > endBytes) await file.truncate(endBytes);
     this.#torn = undefined;
     this.#endBytes = endBytes;
+    this.#isWriting = false;
     this.#unwritten = undefined;
+    this.#writtenHead = this.#head;
+    if (!this.#isFresh) this.#batch = [];
     this.#unsynced = true;
   }
 
@@ -203,7 +258,8 @@ export class LogWriter {
     }
     this.#isFresh = false;
     let lines = '';
-    for (const { timeMs, fields } of queue.take(BATCH_CHARACTERS, nowMs)) {
+    if (this.#batch.length === 0) this.#batch = queue.take(BATCH_CHARACTERS, nowMs);
+    for (const { timeMs, fields } of this.#batch) {
       const signatureDue =
         this.#unsigned >= MAX_UNSIGNED_RECORDS || timeMs - this.#unsignedSinceMs > MAX_UNSIGNED_MS;
       if (this.isUnsigned && signatureDue) lines += this.#signedHead();
@@ -224,6 +280,7 @@ export class LogWriter {
 
   async #startFile(): Promise<void> {
     const { disk, directory, clock } = this.#options;
+    if (this.#mustRelock || !(await disk.exists(directory))) await this.#relock();
     const file = await disk.open(this.#path(this.#number), 'open');
     try {
       await file.truncate(0);
@@ -273,7 +330,8 @@ export class LogWriter {
     // Sync the removal record first. Without it, the removal would look like tampering.
     await this.sync();
     try {
-      await disk.remove(join(this.#options.directory, name));
+      const path = join(this.#options.directory, name);
+      if (await disk.exists(path)) await disk.remove(path);
       this.#closedFiles.shift();
     } catch (error) {
       this.#retentionDue = false;
@@ -282,7 +340,9 @@ export class LogWriter {
   }
 
   #signIfDue(ending: boolean): boolean {
-    const isDue = this.#options.clock.wallMs() - this.#unsignedSinceMs >= MAX_UNSIGNED_MS;
+    // A new log is signed at once, because a log without any signature does not verify.
+    const isNew = this.#unsigned === this.#head.sequence;
+    const isDue = isNew || this.#options.clock.wallMs() - this.#unsignedSinceMs >= MAX_UNSIGNED_MS;
     if (!this.isUnsigned || !(ending || isDue)) return false;
     this.#unwritten = Buffer.from(this.#signedHead());
     return true;

@@ -8,12 +8,11 @@
 import { KvError } from '../errors.ts';
 import type { AuthService, Service, WatchHandle, WatchSink } from '../service/service.ts';
 import type { AuditMiddlewareOptions } from './audit_middleware.ts';
-import { jsonText, toAuditText } from './audit_text.ts';
 import { callerFields } from './caller_fields.ts';
 import { isDenial } from './denials.ts';
 import { describeCall } from './described_call.ts';
 
-type Options = Pick<AuditMiddlewareOptions, 'log' | 'clock' | 'reads'>;
+type Options = Pick<AuditMiddlewareOptions, 'log' | 'clock' | 'reads' | 'natsServer'>;
 
 export function withRecordedWatches(service: Service, options: Options): Service {
   return {
@@ -21,7 +20,7 @@ export function withRecordedWatches(service: Service, options: Options): Service
     auth: withRecordedCertificates(service.auth, options),
     async watch(request, sink, call) {
       // Format the fields now, because the request's bytes are valid only during this call.
-      const fields = `${callerFields(call ?? {})},"operation":"watchEnd"${describeCall({ operation: 'watch', request }, undefined).fields}`;
+      const fields = `${callerFields(call ?? {}, options.natsServer?.())},"operation":"watchEnd"${describeCall({ operation: 'watch', request }, undefined).fields}`;
       const watch = new RecordedWatch(options, fields, sink);
       return watch.wrapHandle(await service.watch(request, watch, call));
     },
@@ -76,16 +75,13 @@ class RecordedWatch implements WatchSink {
 function withRecordedCertificates(auth: AuthService, { log }: Options): AuthService {
   return {
     ...auth,
-    identifyCertificate(commonName) {
+    identifyCertificate(commonName, caller) {
       try {
-        return auth.identifyCertificate(commonName);
+        return auth.identifyCertificate(commonName, caller);
       } catch (error) {
         const result = error instanceof KvError ? error.code : 'INTERNAL';
-        const name = jsonText(toAuditText(commonName));
-        log.add(
-          'certificate',
-          `"event":"call","certificate":${name},"operation":"certificate","result":"${result}"`,
-        );
+        const who = callerFields({ caller }, undefined, commonName);
+        log.add('certificate', `"event":"call"${who},"operation":"certificate","result":"${result}"`);
         throw error;
       }
     },

@@ -14,6 +14,7 @@ import { KvError, messageOf } from '../errors.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
 import { decodeTextFile } from '../foundation/text_file.ts';
 import { VERSION } from '../foundation/version.ts';
+import type { Bus } from '../nats/bus.ts';
 import type { MemberReplaced } from '../node/background/member_replacement.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Metrics } from '../observability/metrics/registry.ts';
@@ -41,6 +42,7 @@ export interface AuditTrailOptions {
   readonly logger: Logger;
   readonly nodeId: number;
   readonly clusterId: string;
+  readonly bus?: Bus | undefined;
 }
 
 const NO_AUDIT_TRAIL: AuditTrail = {
@@ -54,7 +56,7 @@ const NO_AUDIT_TRAIL: AuditTrail = {
 /** @throws KvError CONFIG_INVALID, LOCKED, CORRUPT */
 export async function openAuditTrail(
   settings: AuditSettings,
-  { ports, logger, nodeId, clusterId }: AuditTrailOptions,
+  { ports, logger, nodeId, clusterId, bus }: AuditTrailOptions,
 ): Promise<AuditTrail> {
   if (settings.directory === undefined) return NO_AUDIT_TRAIL;
   const signer = loadSigner(settings.signKeyFile);
@@ -64,6 +66,7 @@ export async function openAuditTrail(
   const options = {
     log,
     clock: ports.clock,
+    natsServer: () => bus?.server,
     reads: settings.reads === 'yes',
     required: settings.required === 'yes',
   };

@@ -185,7 +185,7 @@ test('a first file that somebody else removed is missed', async () => {
 });
 
 for (const kind of ['ec', 'ed25519'] as const) {
-  test(`with a key of kind ${kind} the log is signed every minute, every 1,000 records and at its end`, async () => {
+  test(`with a key of kind ${kind} the log is signed at its start, every minute, every 1,000 records and at its end`, async () => {
     const { signer, verifier } = keyPair(kind);
     const lab = new AuditLab({}, signer);
     const log = await lab.open();
@@ -193,15 +193,18 @@ for (const kind of ['ec', 'ed25519'] as const) {
     await lab.flush();
     await lab.flush();
     const heads = async () => (await lab.records()).filter(({ event }) => event === 'head').length;
-    assert.is(await heads(), 0);
-    await lab.ports.advance(60_000);
+    assert.is(await heads(), 1);
+    log.add('put', put('b'));
     await lab.flush();
     assert.is(await heads(), 1);
+    await lab.ports.advance(60_000);
+    await lab.flush();
+    assert.is(await heads(), 2);
     for (let i = 0; i < 2_500; i++) log.add('put', put(`k${i}`));
     await lab.flush();
-    assert.is(await heads(), 3);
-    await log.close();
     assert.is(await heads(), 4);
+    await log.close();
+    assert.is(await heads(), 5);
     const result = await verifyLog(lab.disk, FOLDER, { keys: [verifier] });
     assert.equal(result.problems, []);
     assert.is(result.signedUpTo?.sequence, result.records - 1);

@@ -5,12 +5,15 @@
 import * as assert from 'uvu/assert';
 import { AuditMiddleware, type RecordSink } from '../../src/audit/audit_middleware.ts';
 import { bytesToAuditText, toAuditText } from '../../src/audit/audit_text.ts';
+import { withRecordedWatches } from '../../src/audit/recorded_watches.ts';
 import { KvError } from '../../src/errors.ts';
-import type { Command, Compare, PutOp } from '../../src/kv/model/command.ts';
+import type { Command, Compare, Operation, PutOp } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { Identity } from '../../src/security/identity.ts';
 import { callerOf } from '../../src/service/caller.ts';
+import { certificateUser } from '../../src/service/certificate_user.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
+import type { Service } from '../../src/service/service.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { bytes } from '../bytes.ts';
@@ -127,6 +130,53 @@ test('a transaction lists what it wrote, apart from what it looked at, up to a b
   assert.equal([keys.length, more], [16, 984]);
 });
 
+test('lists only the keys of the executed branch when transactions are nested', () => {
+  const { write } = setup();
+  const nested = (name: string, ...more: Operation[]) =>
+    ({
+      type: 'txn',
+      compares: [],
+      success: [put(`${name}-then`), ...more],
+      failure: [put(`${name}-else`)],
+    }) as const;
+  const ran = (succeeded: boolean, ...results: object[]) => ({ type: 'txn', succeeded, results });
+  const txn = { ...nested('a', nested('b', nested('c')), nested('d')), id: ID };
+  const answer = ran(true, {}, ran(true, {}, ran(false, {})), ran(false, {}));
+  assert.equal(write(txn, answer).keys, ['a-then', 'b-then', 'c-else', 'd-else']);
+});
+
+test('records a copy of the log at its start, when it jumps, and once a minute', () => {
+  const { log, middleware, clock } = setup();
+  const caller = callerOf('kvorum', {});
+  const isRecorded = (from: number, count: number, more: Partial<ServiceCall> = {}): boolean => {
+    const before = log.texts.length;
+    const page = { entries: Array.from({ length: count }) };
+    middleware.end(call('archiveLog', { from, reader: 'r' }, { caller, ...more }), 0, undefined, page);
+    return log.texts.length > before;
+  };
+  assert.ok(isRecorded(5, 2));
+  assert.equal([log.last.operation, log.last.fromIndex, log.last.entries], ['archiveLog', 5, 2]);
+  assert.not.ok(isRecorded(7, 1));
+  assert.ok(isRecorded(1, 7), 'an earlier position');
+  assert.ok(isRecorded(8, 1, { caller: callerOf('kvorum', {}) }), 'another connection');
+  clock.now += 60_000;
+  assert.not.ok(isRecorded(8, 0), 'nothing was copied');
+  assert.ok(isRecorded(8, 1));
+  assert.ok(isRecorded(9, 1, { identity: { ...ANN, user: 'bob' } }), 'another user');
+});
+
+test('records protocol and address when a certificate names no user', () => {
+  const { log, clock } = setup();
+  const identifyCertificate = (): never => {
+    throw new KvError('UNAUTHENTICATED', 'no such user');
+  };
+  const service = { auth: { identifyCertificate } } as unknown as Service;
+  const caller = callerOf('grpc', { remoteAddress: '10.0.0.7', certificateName: 'eve' });
+  certificateUser(withRecordedWatches(service, { log, clock, reads: false }), caller);
+  const { user, door, address, certificate } = log.last;
+  assert.equal([user, door, address, certificate], ['eve', 'grpc', '10.0.0.7', 'eve']);
+});
+
 test('no password, token or value is recorded, whatever the call', () => {
   const { log, middleware } = setup({ reads: true });
   const requests: Record<string, unknown> = {
@@ -201,8 +251,9 @@ test('where the log is required, what cannot be recorded is rejected before it i
     return undefined;
   };
   assert.equal(rejected('write'), ['UNAVAILABLE', true, false]);
+  assert.ok(rejected('archiveLog'));
   assert.is(rejected('get'), undefined);
-  assert.equal(log.refusals, ['write']);
+  assert.equal(log.refusals, ['write', 'archiveLog']);
   log.accepts = true;
   assert.is(rejected('write'), undefined);
 });

@@ -120,7 +120,11 @@ if (binaries !== undefined)
     for (const door of ['kvorum', 'grpc', 'json', 'rest', 'nats']) {
       const put = putOf(`app/${door}`);
       const shown = [put?.['user'], put?.['by'], put?.['door'], put?.['address'], put?.['result']];
-      assert.equal(shown, ['ann', 'token', door, door === 'nats' ? undefined : '127.0.0.1', 'OK'], door);
+      assert.equal(
+        shown,
+        ['ann', 'token', door, door === 'nats' ? `nats://${nats.address}` : '127.0.0.1', 'OK'],
+        door,
+      );
       assert.ok(Number(put?.['revision']) > 0);
     }
     assert.is(putOf('other')?.['result'], 'PERMISSION_DENIED');

@@ -166,7 +166,7 @@ export const LAYERS: readonly Layer[] = [
       'src/service/written_command.ts',
       KEYSPACE,
     ],
-    mayImportTypes: ['src/kv/', 'src/service/', 'src/security/', 'src/observability/', ...MESSAGES],
+    mayImportTypes: ['src/kv/', 'src/service/', 'src/security/', 'src/observability/', 'src/wire/'],
   },
   {
     name: 'observability',

@@ -45,6 +45,8 @@ export interface DiskFile {
   syncSync(): void;
   truncate(sizeBytes: number): Promise<void>;
   sizeBytes(): number;
+  /** Returns the size on disk, or undefined if `path` no longer leads to this file. */
+  sizeAtPath?(): Promise<number | undefined>;
   close(): Promise<void>;
 }
 

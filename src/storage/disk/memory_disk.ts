@@ -266,6 +266,10 @@ export class MemoryDisk implements Disk, FileHost {
     if (this.#down) throw new DiskError('IO', path, `${path}: the disk is down`);
   }
 
+  isAt(path: string, node: FileNode): boolean {
+    return this.#node(path) === node;
+  }
+
   #node(path: string): FileNode | DirectoryNode | undefined {
     let node: FileNode | DirectoryNode | undefined = this.#root;
     for (const name of partsOf(path)) {

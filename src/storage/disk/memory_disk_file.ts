@@ -34,6 +34,7 @@ export interface FileHost {
   /** Counts a read and triggers any injected read fault that is due. */
   beginRead(path: string, wantedBytes: number, sizeBytes: number): void;
   freeBytes(): number;
+  isAt(path: string, node: FileNode): boolean;
 }
 
 export class MemoryFile implements DiskFile {
@@ -134,6 +135,10 @@ export class MemoryFile implements DiskFile {
   sizeBytes(): number {
     this.#assertOpen();
     return this.#node.sizeBytes;
+  }
+
+  async sizeAtPath(): Promise<number | undefined> {
+    return this.#disk.isAt(this.path, this.#node) ? this.sizeBytes() : undefined;
   }
 
   async close(): Promise<void> {

@@ -168,6 +168,21 @@ class NodeFile implements DiskFile {
     return this.#sizeBytes;
   }
 
+  async sizeAtPath(): Promise<number | undefined> {
+    const options = { bigint: true } as const;
+    try {
+      const [own, atPath] = await Promise.all([
+        statFile(this.#fd, options),
+        fs.promises.stat(this.path, options),
+      ]);
+      return own.ino === atPath.ino && own.dev === atPath.dev ? Number(own.size) : undefined;
+    } catch (error) {
+      const failure = toDiskError(error, this.path);
+      if (failure.code === 'NOT_FOUND') return undefined;
+      throw failure;
+    }
+  }
+
   /** Idempotent, because the OS may have reused the descriptor for another file after the first close. */
   async close(): Promise<void> {
     if (this.#closed) return;
@@ -180,6 +195,7 @@ class NodeFile implements DiskFile {
 }
 
 const openFile = promisify(fs.open);
+const statFile = promisify(fs.fstat);
 
 const FLAGS = {
   // Without O_NONBLOCK, opening a named pipe would wait for a writer.
