@@ -92,7 +92,9 @@ class LogVerifier {
   /** The sequence number just before the first remaining record, or 0 if none was removed. */
   #baseSequence = 0;
   #firstLine: Pick<LogLine, 'file' | 'line'> | undefined;
-  readonly #removedUpTo = new Set<number>();
+  /** The last record of each removed file, and the record that reports the removal. */
+  readonly #removals = new Map<number, number>();
+  readonly #unknownKeys = new Set<string | undefined>();
   #signedUpTo: RecordPosition | undefined;
   #unsigned = 0;
   #unsignedSince: RecordPosition | undefined;
@@ -125,15 +127,14 @@ class LogVerifier {
 
   end(): VerifyResult {
     const { keys = [], heads = [] } = this.#options;
-    if (
-      this.#baseSequence > 0 &&
-      !this.#removedUpTo.has(this.#baseSequence) &&
-      this.#firstLine !== undefined
-    ) {
+    // The node signs a removal at once, so an unsigned one proves nothing.
+    const trustedUpTo = keys.length > 0 ? (this.#signedUpTo?.sequence ?? 0) : Number.MAX_SAFE_INTEGER;
+    const removedAt = this.#removals.get(this.#baseSequence) ?? Number.POSITIVE_INFINITY;
+    if (this.#baseSequence > 0 && removedAt > trustedUpTo && this.#firstLine !== undefined) {
       const message = `records 1 to ${this.#baseSequence} are missing, and the log does not say that it removed them`;
       this.#reportProblem('missing', this.#firstLine, message);
     }
-    if (keys.length > 0) this.#checkUnsignedRun(this.#lastLine);
+    if (keys.length > 0) this.#checkUnsignedEnd();
     for (const head of heads) this.#checkSavedHead(head);
     return {
       sound: this.#problemCount === 0,
@@ -186,8 +187,10 @@ class LogVerifier {
       this.#unsignedSince ??= position;
       this.#unsigned++;
     }
-    if (event === 'removed')
-      this.#removedUpTo.add(Number(/"last":(\d+)/.exec(line.bytes.toString('latin1'))?.[1]));
+    if (event === 'removed') {
+      const last = Number(/"last":(\d+)/.exec(line.bytes.toString('latin1'))?.[1]);
+      if (!this.#removals.has(last)) this.#removals.set(last, record.sequence);
+    }
     for (const head of this.#options.heads ?? [])
       if (head.sequence === record.sequence && head.hash === record.hash) this.#seenHeads.add(headText(head));
     const range = this.#intactRanges.at(-1);
@@ -208,8 +211,18 @@ class LogVerifier {
    */
   #checkSignature(line: LogLine, position: RecordPosition): boolean {
     const name = stringField(line.bytes, 'key');
-    const key = this.#options.keys?.find(({ keyName }) => keyName === name);
-    if (key === undefined) return false;
+    const { keys = [] } = this.#options;
+    const key = keys.find(({ keyName }) => keyName === name);
+    if (key === undefined) {
+      if (keys.length > 0 && !this.#unknownKeys.has(name))
+        this.#reportProblem(
+          'not signed',
+          line,
+          `record ${position.sequence} is signed with key ${name}, which was not given`,
+        );
+      if (this.#unknownKeys.size < MAX_PROBLEMS) this.#unknownKeys.add(name);
+      return false;
+    }
     const signature = stringField(line.bytes, 'signature') ?? '';
     const last = this.#last;
     if (
@@ -239,9 +252,20 @@ class LogVerifier {
     const [since, last] = [this.#unsignedSince, this.#lastPosition];
     if (since === undefined || last === undefined) return;
     const lastedMs = Date.parse(last.time) - Date.parse(since.time);
-    if (this.#unsigned <= 2 * MAX_UNSIGNED_RECORDS && !(lastedMs > 2 * MAX_UNSIGNED_MS)) return;
+    if (this.#unsigned <= 2 * MAX_UNSIGNED_RECORDS && lastedMs <= 2 * MAX_UNSIGNED_MS) return;
     const message = `records ${since.sequence} to ${last.sequence} (since ${since.time}) were not signed in time: whoever can write the files may have made them`;
     this.#reportProblem('not signed', line, message);
+  }
+
+  /** A node signs a new log at once, and again when it stops. Only a log in use has an unsigned end. */
+  #checkUnsignedEnd(): void {
+    // The signatures of an unknown key are reported already.
+    if (this.#unknownKeys.size > 0) return;
+    if (this.#signedUpTo === undefined)
+      this.#reportProblem('not signed', this.#lastLine, 'the log is not signed');
+    else if (this.#lastEvent === 'stop' && this.#unsigned > 0)
+      this.#reportProblem('not signed', this.#lastLine, 'the log ends with a stop that is not signed');
+    else this.#checkUnsignedRun(this.#lastLine);
   }
 
   #checkSavedHead(head: ChainedRecord): void {

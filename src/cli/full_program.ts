@@ -29,7 +29,7 @@ import { addTop } from './top/top_command.ts';
 
 export const run = (): Promise<void> => runProgram(addAllCommands);
 
-function addAllCommands(program: Command): void {
+export function addAllCommands(program: Command): void {
   addServe(program);
   addConfigCommands(program);
   addLocal(program);

@@ -1,11 +1,18 @@
 /** Builds the `kvorum` program with its global options, runs it, and reports its errors. */
 import { Command } from 'commander';
 import { VERSION } from '../foundation/version.ts';
-import { exitOnBrokenPipe, fail } from './terminal/output.ts';
+import { HIDDEN, withoutCredentials } from '../settings/hidden_credentials.ts';
+import { hideSecrets } from './hidden_arguments.ts';
+import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';
 
 const SERVER_COMMANDS: readonly string[] = ['serve', 'local'];
 
-export async function runProgram(addCommands: (program: Command) => void): Promise<void> {
+/** The value of a mistyped option may be a password. */
+const UNKNOWN_OPTION = /(unknown option '[^=']*=).*'/s;
+
+type AddCommands = (program: Command) => void;
+
+export function createProgram(addCommands: AddCommands): Command {
   const program = new Command('kvorum')
     .description('A replicated, ordered, transactional key-value store.')
     .version(VERSION)
@@ -26,6 +33,9 @@ export async function runProgram(addCommands: (program: Command) => void): Promi
     .option('--password-file <file>', 'file with the password of --user')
     .option('--json', 'machine-readable output')
     .option('--timeout <time>', 'how long a call may take (default 5s; a bare number is milliseconds)')
+    .configureOutput({
+      outputError: (text) => note(withoutCredentials(text.trimEnd().replace(UNKNOWN_OPTION, `$1${HIDDEN}'`))),
+    })
     .showHelpAfterError('(kvorum --help shows all commands)')
     .addHelpText(
       'after',
@@ -41,12 +51,23 @@ Examples:
     );
 
   addCommands(program);
-  program.hook('preAction', (_program, command) =>
-    exitOnBrokenPipe(SERVER_COMMANDS.includes(command.name())),
-  );
+  return program;
+}
+
+export async function runProgram(addCommands: AddCommands): Promise<void> {
+  const program = createProgram(addCommands);
+  program.hook('preAction', (_program, command) => {
+    exitOnBrokenPipe(SERVER_COMMANDS.includes(command.name()));
+    setRunningCommand(
+      command.parent === program ? command.name() : `${command.parent?.name()} ${command.name()}`,
+    );
+  });
+  // Libraries export the arguments: OpenTelemetry adds them to every trace.
+  const args = process.argv;
+  process.argv = [...args.slice(0, 2), ...hideSecrets(args.slice(2))];
 
   try {
-    await program.parseAsync();
+    await program.parseAsync(args);
   } catch (error) {
     fail(error, program.opts<{ json?: boolean }>().json === true);
   }

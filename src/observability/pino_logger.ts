@@ -5,7 +5,7 @@ import { isError, KvError } from '../errors.ts';
 import { loadPino } from './load_pino.ts';
 import type { LogFields, Logger } from './logger.ts';
 import { redactText, redactValue } from './redaction.ts';
-import { formatTextLine } from './text_lines.ts';
+import { escapeJson, formatTextLine } from './text_lines.ts';
 
 export interface LogOptions {
   /** Default: json. */
@@ -36,7 +36,7 @@ export function pinoLogger(
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
     },
-    isText ? { write: (line: string) => lines.write(formatTextLine(line, colours)) } : lines,
+    { write: (line: string) => lines.write(isText ? formatTextLine(line, colours) : escapeJson(line)) },
   );
   return {
     debug: (message, fields) => {

@@ -32,43 +32,48 @@ export function formatTextLine(line: string, colours: boolean): string {
     fields = JSON.parse(line);
   } catch {
     // Not JSON: pass the line through, escaped.
-    return `${escapeUnsafe(line.trimEnd())}\n`;
+    return `${oneLine(line.trimEnd())}\n`;
   }
   const { level, time, msg, ...facts } = fields;
   const label = String(level);
   const paint = (text: string, colour: string): string => (colours ? `${colour}${text}${RESET}` : text);
   const shownLevel = paint(label.toUpperCase().padEnd(LEVEL_WIDTH), COLOURS[label] ?? '');
-  const parts = [paint(escapeUnsafe(String(time)), FAINT), shownLevel, escapeUnsafe(String(msg ?? ''))];
+  const parts = [paint(oneLine(String(time)), FAINT), shownLevel, oneLine(String(msg ?? ''))];
   const stacks: string[] = [];
   for (const [name, value] of Object.entries(facts)) {
     const { stack, shown } = splitStack(value);
     if (stack !== undefined) stacks.push(stack);
-    parts.push(`${paint(`${escapeUnsafe(name)}=`, FAINT)}${formatValue(shown)}`);
+    parts.push(`${paint(`${oneLine(name)}=`, FAINT)}${formatValue(shown)}`);
   }
   const stackLines = stacks.flatMap((stack) =>
     stack
       .split('\n')
       // Keep only the stack frames. The log line already contains the message.
       .filter((one) => /^\s+at /.test(one))
-      .map((one) => `\n    ${escapeUnsafe(one.trim())}`),
+      .map((one) => `\n    ${oneLine(one.trim())}`),
   );
   return `${parts.join(' ')}${stackLines.join('')}\n`;
 }
 
-const escapeUnsafe = (text: string): string =>
+/** Escapes control and invisible characters, so that untrusted text is safe to display on one line. */
+export const oneLine = (text: string): string =>
   text.replaceAll(UNSAFE_CHARS, (char) => {
     const code = char.charCodeAt(0);
-    return code < 0x100
-      ? `\\x${code.toString(16).padStart(2, '0')}`
-      : `\\u${code.toString(16).padStart(4, '0')}`;
+    return code < 0x100 ? `\\x${code.toString(16).padStart(2, '0')}` : unicodeEscape(char);
   });
+
+/** Escapes the unsafe characters that JSON allows in strings. The document keeps its value. */
+export const escapeJson = (json: string): string =>
+  json.replaceAll(UNSAFE_CHARS, (char) => (char === '\n' ? char : unicodeEscape(char)));
+
+const unicodeEscape = (char: string): string => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`;
 
 function formatValue(value: unknown): string {
   const text = typeof value === 'string' ? value : JSON.stringify(value);
-  if (typeof value !== 'string') return escapeUnsafe(text);
+  if (typeof value !== 'string') return oneLine(text);
   return BARE_VALUE.test(text)
-    ? escapeUnsafe(text)
-    : `"${escapeUnsafe(text.replaceAll('\\', '\\\\').replaceAll('"', '\\"'))}"`;
+    ? oneLine(text)
+    : `"${oneLine(text.replaceAll('\\', '\\\\').replaceAll('"', '\\"'))}"`;
 }
 
 /** Splits an error into its stack and the text `message [code]`. Other values pass through. */

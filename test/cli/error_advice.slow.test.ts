@@ -3,9 +3,10 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { damagedObject, generationOf, logFolder } from '../../src/backup/archive/archive_format.ts';
 import { s3Error } from '../../src/backup/targets/s3_responses.ts';
-import { adviceFor } from '../../src/cli/terminal/error_guide.ts';
+import { adviceFor } from '../../src/cli/terminal/error_advice.ts';
 import { KvError } from '../../src/errors.ts';
 import { RESTORE_DIRECTORY } from '../../src/node/directory/node_storage.ts';
+import { startTestServer } from '../api/conformance/one_server.ts';
 import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 
@@ -27,9 +28,48 @@ test('gives no advice on nodes or disks when a path is wrong or a restore was in
 
 test('gives advice on the archive when the archive failed, and on the node otherwise', () => {
   const object = `${logFolder(generationOf(1, '7').name)}x.log`;
-  assert.match(adviceFor(damagedObject(object, 'the checksum is wrong'))!, 'backup verify');
-  assert.match(adviceFor(s3Error('get', 403, '', 'here'))!, 'place of the archive');
-  assert.match(adviceFor(new KvError('CORRUPT', 'data/log/1: the checksum is wrong'))!, 'kvorum check');
+  assert.match(adviceFor(damagedObject(object, 'the checksum is wrong'), 'restore')!, 'backup verify');
+  assert.match(adviceFor(s3Error('get', 403, '', 'here'), 'backup list')!, 'place of the archive');
+  assert.match(
+    adviceFor(new KvError('CORRUPT', 'data/log/1: the checksum is wrong'), 'serve')!,
+    'kvorum check',
+  );
+});
+
+test('advises by the last attempt when retries end in a timeout', () => {
+  const cause = new KvError('UNAVAILABLE', 'audit.required rejects what cannot be recorded');
+  assert.match(adviceFor(new KvError('TIMEOUT', 'no answer', { cause }), 'put')!, 'audit directory');
+  assert.match(adviceFor(new KvError('TIMEOUT', 'no answer'), 'put')!, '--timeout');
+  assert.match(adviceFor(new KvError('TIMEOUT', 'no answer'), 'serve')!, '--join');
+});
+
+test('advises by cause and command when one code has several causes', async () => {
+  const one = await startTestServer();
+  const store = one.embedded();
+  writeFileSync(`${root}/snapshot`, 'x');
+  mkdirSync(`${root}/node`);
+  writeFileSync(`${root}/node/node.json`, '');
+  const wrong: string[] = [];
+  try {
+    const held = await store.lock('nightly');
+    await store.maintenance.compact((await store.put('a', '1')).revision);
+    for (const [args, lastLine] of [
+      [['lock', 'nightly', '--wait', '200ms', '--', 'true'], /^Another client holds it.*--wait/],
+      [['compact', '1'], /\[COMPACTED\]$/],
+      [['lease', 'revoke', '00000000000000aa'], /\[LEASE_NOT_FOUND\]$/],
+      [['get', 'a', '--user', 'ann', '--password-file', `${root}/nope`], /^Check that the file exists/],
+      [['restore', `${root}/snapshot`, '--data', `${root}/new`], /^Restore from another/],
+      [['check', `${root}/node`], /^In a cluster/],
+    ] as const) {
+      const { stderr } = await kvorum(['--endpoints', one.tcp, ...args]);
+      if (!lastLine.test(stderr.trim().split('\n').at(-1)!)) wrong.push(stderr);
+    }
+    await held.release();
+  } finally {
+    await store.close();
+    await one.stop();
+  }
+  assert.equal(wrong, []);
 });
 
 test.run();

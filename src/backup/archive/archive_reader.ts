@@ -29,7 +29,14 @@ import { type Coverage, coverageOf } from './coverage.ts';
 import type { EncryptionKey } from './encryption_key.ts';
 import { type GenerationRecord, readRecords } from './generation_record.ts';
 import { planRestore, type RestorePlan, type RestorePoint } from './restore_plan.ts';
-import { KIND_LOG, KIND_PART, KIND_SNAPSHOT, type ObjectKind, openObject } from './sealed_object.ts';
+import {
+  isEncrypted,
+  KIND_LOG,
+  KIND_PART,
+  KIND_SNAPSHOT,
+  type ObjectKind,
+  openObject,
+} from './sealed_object.ts';
 import { decodeSegment, type SegmentContent } from './segment_codec.ts';
 import { decodeParts, type SnapshotParts } from './snapshot_parts.ts';
 
@@ -59,8 +66,11 @@ export async function readArchive(target: ArchiveTarget, prefix = GENERATIONS): 
 export class ArchiveReader {
   readonly #target: ArchiveTarget;
   readonly #key: EncryptionKey | undefined;
+  readonly #rejectsPlain: boolean;
 
-  constructor(target: ArchiveTarget, key?: EncryptionKey) {
+  /** @param rejectsPlain Whether an unencrypted object counts as damaged: anyone could have written it. */
+  constructor(target: ArchiveTarget, key?: EncryptionKey, rejectsPlain = false) {
+    this.#rejectsPlain = rejectsPlain;
     this.#target = target;
     this.#key = key;
   }
@@ -139,7 +149,10 @@ export class ArchiveReader {
       throw new KvError('NOT_FOUND', `${name} is missing in ${this.#target.displayName}`, {
         details: { file: name },
       });
-    return openObject(name, kind, bytes, this.#key);
+    const content = await openObject(name, kind, bytes, this.#key);
+    if (this.#rejectsPlain && !isEncrypted(bytes))
+      throw damagedObject(name, 'it is not encrypted, so the key does not authenticate it');
+    return content;
   }
 }
 

@@ -64,6 +64,9 @@ export async function sealObject(
   return withDigest([header, cipher.update(body), cipher.final(), cipher.getAuthTag()]);
 }
 
+/** REQUIRES: `openObject` has accepted the bytes. */
+export const isEncrypted = (bytes: Uint8Array): boolean => bytes[MAGIC.length + 4] === 1;
+
 /**
  * Verifies, decrypts and decompresses an object, and returns its content.
  * @throws KvError CORRUPT, UNSUPPORTED_VERSION, CONFIG_INVALID (missing or wrong key)

@@ -2,7 +2,7 @@
  * `kvorum audit`: verifies and prints a node's audit log. Reads the files directly, so the node need not be
  * running.
  *
- * `verify` exits with 0 if the log is intact, 1 if it is not, and 2 if it is unreadable.
+ * `verify` exits with 0 if the log is intact, 1 if it is not, and 2 if it is unreadable or empty.
  */
 
 import { readFileSync } from 'node:fs';
@@ -10,11 +10,12 @@ import type { Command } from 'commander';
 import type { ChainedRecord } from '../../audit/chain.ts';
 import type { RecordPosition, VerifyResult } from '../../audit/verify_log.ts';
 import { KvError, messageOf } from '../../errors.ts';
-import { parseDurationMs } from '../../foundation/durations.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { escapeJson, oneLine } from '../../observability/text_lines.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { fail, print, printJson } from '../terminal/output.ts';
+import { parseTimestamp } from '../terminal/timestamps.ts';
 
 const EXIT_VERIFY_FAILED = 1;
 const EXIT_UNREADABLE = 2;
@@ -39,7 +40,7 @@ export function addAuditCommands(program: Command): void {
     .description('check and read the audit log of a node (docs/audit.md)');
   const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
 
-  audit
+  const verifyCommand = audit
     .command('verify')
     .description('find records that were changed, removed, moved or cut off')
     .argument('<directory>', 'the folder of the log')
@@ -50,12 +51,15 @@ export function addAuditCommands(program: Command): void {
       [],
     )
     .option('--head <hash:sequence>', 'a head that was noted before; may be repeated', collect, [])
-    .addHelpText('after', '\nExit status: 0 sound, 1 not sound, 2 unreadable.')
+    .addHelpText('after', '\nExit status: 0 sound, 1 not sound, 2 unreadable or empty.')
     .action(async (directory: string, flags: VerifyFlags) => {
       try {
-        const result = await verify(directory, flags);
+        const hasCert = program.opts<GlobalOptions>().cert !== undefined;
+        // A script may give its TLS options to every command. The private key then belongs to --cert.
+        const key = flags.key.filter((file) => !(hasCert && readKey(file).includes('PRIVATE KEY')));
+        const result = await verify(directory, { ...flags, key });
         if (isJson()) printJson(result);
-        else print(formatVerdict(result, flags.key.length > 0));
+        else print(formatVerdict(result, key.length > 0));
         if (!result.sound) process.exitCode = EXIT_VERIFY_FAILED;
       } catch (error) {
         fail(toUserError(error), isJson());
@@ -82,12 +86,12 @@ export function addAuditCommands(program: Command): void {
       else print(headText(head));
     });
 
-  audit
+  const showCommand = audit
     .command('show')
     .description('print the records')
     .argument('<directory>', 'the folder of the log')
     .option('--user <name>', 'only those of this user')
-    .option('--since <time>', 'only those since then: 30m, 2d, or 2026-12-31T08:00Z')
+    .option('--since <time>', 'only those since then: 30m, "2 days ago", 10:00 or 2026-12-18T08:00Z')
     .option('--operation <name>', 'only these: put, login, ...')
     .option('--denied', 'only what was denied')
     .action(async (directory: string, { user, since, operation, denied }: ShowFlags) => {
@@ -95,22 +99,26 @@ export function addAuditCommands(program: Command): void {
         import('./audit_records.ts'),
         import('../../storage/disk/node_disk.ts'),
       ]);
-      // The global `--user` option captures the value, wherever it appears on the command line.
-      const name = user ?? program.opts<GlobalOptions>().user;
       const filter = {
-        user: name,
+        user,
         sinceMs: since === undefined ? undefined : parseSince(since),
         operation,
         denied,
       };
       try {
         for await (const record of readRecords(new NodeDisk(), directory, filter))
-          if (isJson()) print(record.line);
-          else print(recordText(record.fields));
+          if (isJson()) print(escapeJson(record.line));
+          else print(oneLine(recordText(record.fields)));
       } catch (error) {
         throw toUserError(error);
       }
     });
+
+  // The program's --key and --user take their values wherever they stand. These commands never connect.
+  program.on('option:key', (file: string) =>
+    verifyCommand.setOptionValue('key', collect(file, verifyCommand.opts<VerifyFlags>().key)),
+  );
+  program.on('option:user', (name: string) => showCommand.setOptionValue('user', name));
 }
 
 async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResult> {
@@ -120,7 +128,9 @@ async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResu
     import('../../storage/disk/node_disk.ts'),
   ]);
   const keys = flags.key.map((file) => new HeadVerifier(readKey(file), file));
-  return verifyLog(new NodeDisk(), directory, { keys, heads: flags.head.map(parseHead) });
+  const result = await verifyLog(new NodeDisk(), directory, { keys, heads: flags.head.map(parseHead) });
+  if (result.records > 0 || flags.head.length > 0) return result;
+  throw new KvError('NOT_FOUND', `${directory} holds no audit records: there is nothing to verify`);
 }
 
 function readKey(file: string): string {
@@ -138,11 +148,9 @@ function parseHead(text: string): ChainedRecord {
   return { hash, sequence: Number(sequence) };
 }
 
-/** Parses `--since`: either a date or a duration before now. */
-function parseSince(text: string): number {
-  const moment = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : Number.NaN;
-  return Number.isNaN(moment) ? Date.now() - parseDurationMs('--since', text) : moment;
-}
+/** A small bare number is a duration in milliseconds, as in release 0.2.0. */
+const parseSince = (text: string): number =>
+  parseTimestamp('--since', /^\d{1,12}$/.test(text) ? `${text}ms` : text, Date.now());
 
 function formatVerdict(result: VerifyResult, isKeyGiven: boolean): string {
   const { sound, records, stretches, problems, problemCount, signedUpTo, endsWithStop } = result;
@@ -153,13 +161,11 @@ function formatVerdict(result: VerifyResult, isKeyGiven: boolean): string {
   );
   for (const { from, to } of stretches)
     lines.push(`  unbroken from ${positionText(from)} to ${positionText(to)}`);
-  if (isKeyGiven)
-    lines.push(
-      signedUpTo === undefined ? '  nothing is signed' : `  signed up to ${positionText(signedUpTo)}`,
-    );
+  if (!isKeyGiven) lines.push('  signatures were not checked: --key names the public key');
+  else if (signedUpTo !== undefined) lines.push(`  signed up to ${positionText(signedUpTo)}`);
   if (!endsWithStop) lines.push('  no stop at the end: the node runs or has crashed, or the end was cut off');
   if (result.head !== undefined) lines.push(`  head ${result.head}`);
-  return lines.join('\n');
+  return lines.map(oneLine).join('\n');
 }
 
 const positionText = ({ sequence, time }: RecordPosition): string => `record ${sequence} (${time})`;

@@ -1,7 +1,9 @@
 /** `kvorum auth`, `user` and `role`: manage users, roles and permissions. */
+
 import type { Command } from 'commander';
 import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
 import { KvError } from '../../errors.ts';
+import { oneLine } from '../../observability/text_lines.ts';
 import { ACTIONS, type AdminAction, parseAction } from '../../wire/commands/actions.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { askPassword, canPrompt } from '../terminal/ask_password.ts';
@@ -35,7 +37,7 @@ export function addAuthCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
   const reportSuccess = (what: string): void => {
     if (globals().json) printJson({ ok: true });
-    else print(what);
+    else print(oneLine(what));
   };
   addAuth(program, globals, reportSuccess);
   addUser(program, globals, reportSuccess);
@@ -135,14 +137,14 @@ function addUser(program: Command, globals: Globals, reportSuccess: ReportSucces
       withStore(globals(), async (store) => {
         const found = await store.auth.user(name);
         if (globals().json) printJson(found);
-        else print(found.roles.join('\n'));
+        else print(found.roles.map(oneLine).join('\n'));
       }),
     );
   user.command('list').action(() =>
     withStore(globals(), async (store) => {
       const users = await store.auth.users();
       if (globals().json) printJson({ users });
-      else print(users.join('\n'));
+      else print(users.map(oneLine).join('\n'));
     }),
   );
   user.addHelpText(
@@ -235,7 +237,7 @@ function addRole(program: Command, globals: Globals, reportSuccess: ReportSucces
     withStore(globals(), async (store) => {
       const roles = await store.auth.roles();
       if (globals().json) printJson({ roles });
-      else print(roles.join('\n'));
+      else print(roles.map(oneLine).join('\n'));
     }),
   );
   role.addHelpText(

@@ -10,6 +10,7 @@ import type { Command } from 'commander';
 import { isError, KvError, messageOf } from '../../errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { CheckResult } from '../../history/check_result.ts';
+import { oneLine } from '../../observability/text_lines.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 
@@ -37,7 +38,7 @@ export function addCheckHistory(program: Command): void {
     .addHelpText(
       'after',
       `
-Exit status: 0 linearizable, 1 not linearizable, 2 undecided or unreadable.
+Exit status: 0 linearizable, 1 not linearizable, 2 undecided, unreadable or empty.
 
 Examples:
   kvorum check-history history.jsonl
@@ -77,14 +78,17 @@ async function checkHistoryFile(file: string, flags: Flags, json: boolean): Prom
   if (flags.model !== undefined && !MODEL_NAMES.includes(flags.model))
     throw new KvError('INVALID_ARGUMENT', `--model is ${flags.model}, allowed: ${MODEL_NAMES.join(', ')}`);
   const now = (): number => performance.now();
-  const result = checkHistory(parseHistory(readText(file)), {
+  const operations = parseHistory(readText(file));
+  if (!operations.some(({ outcome }) => outcome === 'ok'))
+    throw new KvError('INVALID_ARGUMENT', 'no operation ended with "ok": there is nothing to check');
+  const result = checkHistory(operations, {
     model: flags.model,
     timeLimitMs: seconds * 1000,
     now,
     maxSteps: Number.MAX_SAFE_INTEGER,
   });
   if (json) printJson(forJson(result));
-  else print(resultText(result));
+  else print(resultText(result).split('\n').map(oneLine).join('\n'));
   const scene = sceneOfResult(result);
   const target = typeof flags.html === 'string' ? flags.html : file === '-' ? undefined : `${file}.html`;
   if (scene !== undefined && flags.html !== false && target !== undefined)
@@ -124,7 +128,7 @@ function reportFileError(error: unknown, file: string, json: boolean): void {
   const isKnown = error instanceof KvError || (isError(error) && 'syscall' in error);
   const message = isError(error) ? (isKnown ? error.message : (error.stack ?? error.message)) : `${error}`;
   const text = `${name}: ${message}`;
-  if (!json) return note(`kvorum: ${text}`);
+  if (!json) return note(`kvorum: ${isKnown ? oneLine(text) : text}`);
   const details = error instanceof KvError ? error.details : {};
   note(
     JSON.stringify({

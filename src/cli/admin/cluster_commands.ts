@@ -1,6 +1,8 @@
 /** `kvorum status`, `member ...` and `move-leader`: inspect and reconfigure a cluster. */
+
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
+import { oneLine } from '../../observability/text_lines.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
@@ -27,7 +29,9 @@ export function addClusterCommands(program: Command): void {
         for (const { id, clientAddress } of members?.members ?? []) {
           const text = texts.get(id);
           if (!nodes.some((node) => node.id === id))
-            note(`node ${id} at ${clientAddress} does not answer${text === undefined ? '' : `: ${text}`}`);
+            note(
+              `node ${id} at ${oneLine(clientAddress)} does not answer${text === undefined ? '' : `: ${text}`}`,
+            );
           else if (text !== undefined) note(`node ${id}: ${text}`);
         }
         if (!nodes.some(({ role }) => role === 'leader'))

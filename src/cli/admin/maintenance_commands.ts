@@ -6,6 +6,7 @@ import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts'
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 
 const HASH_DISPLAY_DIGITS = 16;
+const EXIT_INCOMPLETE = 2;
 
 export function addMaintenanceCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -27,11 +28,15 @@ export function addMaintenanceCommands(program: Command): void {
 
   program
     .command('hash')
-    .description('compare what all members hold; exit status 1 when they differ')
+    .description('compare what all members hold; exit status 1 when they differ, 2 when one gives no hash')
     .addHelpText('after', '\nMembers that differ raise the alarm CORRUPT.\n\nExample:\n  kvorum hash')
     .action(() =>
       withAdmin(globals(), async (admin) => {
+        // Hashing may take two minutes. An unreachable cluster must fail within --timeout.
+        await admin.status();
         const compared = await admin.maintenance.hash();
+        const silent = compared.members.filter(({ hash }) => hash === undefined).length;
+        if (silent > 0) process.exitCode = EXIT_INCOMPLETE;
         if (compared.differing.length > 0) process.exitCode = EXIT_FAILED;
         if (globals().json) return printJson(compared);
         const rows = compared.members.map(({ id, hash, problem }) => [
@@ -42,6 +47,8 @@ export function addMaintenanceCommands(program: Command): void {
         ]);
         print(table([['node', 'hash', 'versions', ''], ...rows]));
         note(`at revision ${compared.revision}, from ${compared.compactRevision} on`);
+        if (silent > 0)
+          note(`${silent} of ${rows.length} members gave no hash: the comparison is incomplete`);
       }),
     );
 

@@ -10,6 +10,7 @@ import { pruneArchive } from '../../backup/archiver/prune_archive.ts';
 import { verifyArchive } from '../../backup/verify_archive.ts';
 import { KvError } from '../../errors.ts';
 import { formatDuration, parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
+import { oneLine } from '../../observability/text_lines.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
 
@@ -78,14 +79,14 @@ export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<v
     print(`gap           after ${pointText(after)}\n              until ${pointText(before)}`);
   if (last.name !== '')
     print(`last object   ${timeText(last.modifiedMs)} (${agoText(nowMs - last.modifiedMs)})`);
-  for (const name of damaged) print(`damaged       ${name}`);
+  for (const name of damaged) print(`damaged       ${oneLine(name)}`);
   if (status?.damage !== undefined)
-    print(`last damage   ${status.damage.problem} (${agoText(nowMs - status.damage.atMs)})`);
+    print(`last damage   ${oneLine(status.damage.problem)} (${agoText(nowMs - status.damage.atMs)})`);
   if (status !== undefined && status.isDamaged !== true)
     print(
-      `archiver      ${status.released ? 'none; the last was ' : ''}${status.holder}, heard ${agoText(nowMs - status.renewedMs)}`,
+      `archiver      ${status.released ? 'none; the last was ' : ''}${oneLine(status.holder)}, heard ${agoText(nowMs - status.renewedMs)}`,
     );
-  for (const problem of problems) print(`problem       ${problem}`);
+  for (const problem of problems) print(`problem       ${oneLine(problem)}`);
 }
 
 const agoText = (ms: number): string =>
@@ -132,13 +133,13 @@ export async function verifyBackup(flags: VerifyFlags, isJson: boolean): Promise
   let objects = 0;
   let problems = 0;
   for await (const { name, count, problem } of verifyArchive(
-    new ArchiveReader(target, key),
+    new ArchiveReader(target, key, key !== undefined),
     flags.newest === true,
   )) {
     objects++;
     if (problem !== undefined) problems++;
     if (isJson) printJson({ object: name, count, problem: problem ?? null });
-    else if (problem !== undefined) print(`NOT SOUND: ${problem}`);
+    else if (problem !== undefined) print(`NOT SOUND: ${oneLine(problem)}`);
   }
   if (objects === 0)
     throw new KvError('NOT_FOUND', `${target.displayName} has no snapshot: there is nothing to verify`);

@@ -58,7 +58,8 @@ function parseConfigText(path: string, text: string): ParsedConfig {
     if (error instanceof RangeError) throw configError(path, undefined, 'is nested too deeply');
     // The YAML parser throws this for an unresolved alias, or for so many aliases that a few lines would
     // expand to gigabytes.
-    if (error instanceof ReferenceError) throw configError(path, undefined, `is not YAML: ${error.message}`);
+    if (error instanceof ReferenceError)
+      throw configError(path, undefined, `is not YAML: ${withoutExcerpt(error)}`);
     throw error;
   }
 }
@@ -102,7 +103,7 @@ function parseYaml(path: string, text: string): ParsedConfig {
   const document = parseDocument(text, { lineCounter });
   const [error] = document.errors;
   if (error !== undefined)
-    throw configError(path, error.linePos?.[0].line, `is not YAML: ${error.message.split('\n')[0]}`);
+    throw configError(path, error.linePos?.[0].line, `is not YAML: ${withoutExcerpt(error)}`);
   return {
     // A file with only comments has no settings.
     value: document.toJS() ?? {},
@@ -121,6 +122,9 @@ function parseYaml(path: string, text: string): ParsedConfig {
     },
   };
 }
+
+/** The parser quotes the offending text after a colon, and that may be a password. */
+const withoutExcerpt = ({ message }: Error): string => message.split(/:\s/)[0]!;
 
 const formatLocation = (path: string, line: number | undefined): string =>
   line === undefined ? path : `${path}, line ${line}`;

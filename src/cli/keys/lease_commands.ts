@@ -7,7 +7,7 @@ import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { leaseFromText, leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
+import { displayBytes, displayKey, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { onSignals } from '../terminal/signals.ts';
 import { reportTtl } from '../terminal/times.ts';
 
@@ -94,7 +94,7 @@ export function addLeaseCommands(program: Command): void {
           return;
         }
         print(`${remainingMs} ms left of ${ttlMs} ms`);
-        for (const key of keys) print(key);
+        for (const key of found.keys) print(displayKey(key));
       }),
     );
 

@@ -15,7 +15,7 @@ import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { displayBytes, note, print, printJson } from '../terminal/output.ts';
+import { displayBytes, displayKey, note, print, printJson } from '../terminal/output.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { waitForSignal } from './lease_commands.ts';
 
@@ -140,7 +140,7 @@ async function holdLock(lock: Lock, json: boolean): Promise<void> {
   const key = displayBytes(lock.key);
   await waitForSignal(lock.signal, () => {
     if (json) printJson({ key, fence: lock.fence, lease: leaseText(lock.lease) });
-    else print(key);
+    else print(displayKey(lock.key));
   });
 }
 
@@ -206,7 +206,7 @@ async function campaignAndHold(
     const key = displayBytes(leadership.key);
     await waitForSignal(leadership.signal, () => {
       if (json) printJson({ key, value, fence: leadership.fence, lease: leaseText(leadership.lease) });
-      else print(`${key}\n${value}`);
+      else print(`${displayKey(leadership.key)}\n${value}`);
     });
   } finally {
     await releaseOrWarn(() => leadership.resign());
@@ -222,7 +222,7 @@ async function listen(store: Store, name: string, json: boolean): Promise<void> 
       if (json) {
         const { fence, revision } = leader;
         printJson({ key, value, fence, revision, lease: leaseText(leader.lease) });
-      } else print(`${key}\n${value}`);
+      } else print(`${displayKey(leader.key)}\n${value}`);
     }
   } finally {
     removeHandlers();

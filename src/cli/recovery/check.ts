@@ -5,7 +5,7 @@
  * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */
 import type { Command } from 'commander';
-import { messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../errors.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson } from '../terminal/output.ts';
@@ -42,6 +42,8 @@ export function addCheck(program: Command): void {
         started = true;
       });
       if (started) bar.stop();
+      if (report.files === 1 && report.damages.length === 0)
+        throw new KvError('NOT_FOUND', `${directory} holds node.json but no data: there is nothing to check`);
       if (report.damages.length > 0) process.exitCode = EXIT_FAILED;
       if (json) return printJson({ ...report, damages: report.damages.map(forJson) });
       for (const damage of report.damages) print(damageLine(damage));

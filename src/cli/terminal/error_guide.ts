@@ -1,5 +1,5 @@
 /** The meaning of and remedy for each error code, used in CLI messages and docs/errors.md. */
-import type { ErrorCode, KvError } from '../../errors.ts';
+import type { ErrorCode } from '../../errors.ts';
 
 export interface ErrorAdvice {
   readonly means: string;
@@ -187,20 +187,3 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     help: 'Remove the member (`kvorum member remove ID`), then let it join with an empty directory (`--join`).',
   },
 };
-
-const LISTEN_ADVICE =
-  'If another process (a node that still runs?) has that address, stop it; or choose others: `kvorum serve` takes --listen and --peer-listen, `kvorum local` takes --base-port.';
-
-/** Returns the remedy to print under an error. That of its code assumes that a node is at fault. */
-export function adviceFor({ code, message, details }: KvError): string | undefined {
-  if (message.startsWith('cannot listen on')) return LISTEN_ADVICE;
-  if (details?.['source'] === 'archive')
-    return 'Check the place of the archive (--to, --from): that it exists, has room and allows this user.';
-  if (code === 'CORRUPT' && /^(generations|parts)\/\d{8}-/.test(message))
-    return '`kvorum backup verify --to PLACE` lists every damaged object; `kvorum backup list` shows other points to restore.';
-  // The message of an interrupted restore or recovery names the command that ends it.
-  if (code === 'CORRUPT' && /"kvorum (restore|recover)\b/.test(message)) return undefined;
-  if (code === 'STORAGE_FAILED' && /\b(ENOTDIR|ELOOP)\b|\b(ENOENT|EEXIST)\b.*, mkdir /.test(message))
-    return 'Check the path: a part of it is a file, or a link that leads nowhere, where a directory is needed.';
-  return ERROR_GUIDE[code].help;
-}

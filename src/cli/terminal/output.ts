@@ -3,6 +3,8 @@
  *
  * Invariants:
  * - With `--json`, each line of stdout is one JSON document.
+ * - Names and keys stay on one line, without terminal controls, also in a pipe.
+ * - Errors show no credentials of URLs.
  * - Binary data is printed as `base64:...`.
  * - The exit status is 0 for success, 1 for failure, and 2 for a missing key (get) or a failed condition
  *   (txn).
@@ -10,7 +12,9 @@
 
 import { isError, KvError } from '../../errors.ts';
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
-import { adviceFor } from './error_guide.ts';
+import { escapeJson, oneLine } from '../../observability/text_lines.ts';
+import { withoutCredentials } from '../../settings/hidden_credentials.ts';
+import { adviceFor } from './error_advice.ts';
 
 /** Every command that removes something accepts all of these aliases. */
 const DELETE_VERBS = ['del', 'rm', 'delete', 'remove'];
@@ -37,7 +41,7 @@ export function displayBytes(bytes: Uint8Array): string {
 export function displayKey(bytes: Uint8Array): string {
   const text = displayBytes(bytes);
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
-  return /[\0-\x1f\x7f-\x9f]/.test(text) ? base64Of(bytes) : text;
+  return /[\0-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/.test(text) ? base64Of(bytes) : text;
 }
 
 /** Parses a key argument, decoding the `base64:...` form that the CLI prints. */
@@ -51,15 +55,14 @@ const base64Of = (bytes: Uint8Array): string =>
   `${BASE64}${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64')}`;
 
 /** Escapes control characters, so that user data cannot send commands to the terminal. */
-const escapeControlChars = (text: string): string =>
-  text.replaceAll(CONTROL_CHARS, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, '0')}`);
+const escapeControlChars = (text: string): string => text.replaceAll(CONTROL_CHARS, oneLine);
 
 export function print(line: string): void {
   process.stdout.write(`${process.stdout.isTTY ? escapeControlChars(line) : line}\n`);
 }
 
 export function note(line: string): void {
-  process.stderr.write(`${process.stderr.isTTY ? escapeControlChars(line) : line}\n`);
+  process.stderr.write(`${line.split('\n').map(oneLine).join('\n')}\n`);
 }
 
 /** Makes a command exit quietly when its output pipe closes (`| head`). Server commands keep running. */
@@ -76,11 +79,12 @@ export function exitOnBrokenPipe(keepRunning: boolean): void {
 }
 
 export function printJson(value: unknown): void {
-  print(JSON.stringify(value));
+  print(escapeJson(JSON.stringify(value)));
 }
 
 /** Formats rows with each column padded to its widest cell. The first row is the header. */
-export function table(rows: readonly (readonly string[])[]): string {
+export function table(cells: readonly (readonly string[])[]): string {
+  const rows = cells.map((row) => row.map(oneLine));
   const widths: number[] = [];
   for (const row of rows)
     row.forEach((cell, i) => {
@@ -96,20 +100,29 @@ export function table(rows: readonly (readonly string[])[]): string {
     .join('\n');
 }
 
+/** The running command without its arguments, such as `backup verify`. */
+let runningCommand = '';
+
+export function setRunningCommand(name: string): void {
+  runningCommand = name;
+}
+
 /** Prints an error with a suggested remedy, and sets the exit status. */
 export function fail(error: unknown, json: boolean): void {
   process.exitCode = EXIT_FAILED;
   if (!(error instanceof KvError)) {
-    note(`kvorum: ${isError(error) ? (error.stack ?? error.message) : String(error)}`);
+    note(`kvorum: ${withoutCredentials(isError(error) ? (error.stack ?? error.message) : String(error))}`);
     return;
   }
-  const { code, message, retryable, maybeApplied } = error;
+  const { code, message, retryable, maybeApplied, details } = error;
   if (json) {
-    note(JSON.stringify({ error: { code, message, retryable, maybeApplied, details: error.details } }));
+    const hide = (_: string, value: unknown): unknown =>
+      typeof value === 'string' ? withoutCredentials(value) : value;
+    note(escapeJson(JSON.stringify({ error: { code, message, retryable, maybeApplied, details } }, hide)));
     return;
   }
-  note(`kvorum: ${message} [${code}]`);
-  if (maybeApplied) note('The write may have taken effect all the same: read the key before you repeat it.');
-  const advice = adviceFor(error);
+  note(`kvorum: ${oneLine(withoutCredentials(message))} [${code}]`);
+  if (maybeApplied) note('The change may have taken effect all the same: check that before you repeat it.');
+  const advice = adviceFor(error, runningCommand);
   if (advice !== undefined) note(advice);
 }

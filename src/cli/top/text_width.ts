@@ -1,21 +1,13 @@
 /**
- * Measures, truncates and escapes text for terminal display.
+ * Measures and truncates text for terminal display.
  *
  * CJK characters and emoji take two columns, and combining marks take none. Terminals disagree on joined
  * emoji, so lines that contain them may be truncated slightly early.
  */
 
-/** Control characters, and invisible characters that affect text direction or layout. */
-const INVISIBLE_CHARS =
-  // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
-  /[\0-\x1f\x7f-\x9f\xad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
 const ZERO_WIDTH = /^[\p{Mn}\p{Me}]$/u;
 const DOUBLE_WIDTH =
   /^[\u1100-\u115f\u2e80-\u303e\u3041-\u4dbf\u4e00-\ua4cf\ua960-\ua97f\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{1f300}-\u{1f64f}\u{1f680}-\u{1f6ff}\u{1f900}-\u{1f9ff}\u{20000}-\u{3fffd}]$/u;
-
-/** Escapes control and invisible characters, so that untrusted text is safe to display on one line. */
-export const escapeInvisible = (text: string): string =>
-  text.replaceAll(INVISIBLE_CHARS, (char) => `\\u{${char.charCodeAt(0).toString(16)}}`);
 
 const columnsOf = (char: string): number => (ZERO_WIDTH.test(char) ? 0 : DOUBLE_WIDTH.test(char) ? 2 : 1);
 

@@ -6,8 +6,9 @@
  * - Untrusted text is escaped (text_width.ts).
  */
 
+import { oneLine } from '../../observability/text_lines.ts';
 import type { TopNode, TopView } from './cluster_sample.ts';
-import { escapeInvisible, padTo, truncateTo, widthOf } from './text_width.ts';
+import { padTo, truncateTo, widthOf } from './text_width.ts';
 
 export interface Window {
   readonly columns: number;
@@ -26,7 +27,7 @@ interface Column {
 const COLUMNS: readonly Column[] = [
   { title: 'node', rank: 0, cell: ({ id }) => String(id) },
   { title: 'role', rank: 0, isText: true, cell: ({ role }) => role },
-  { title: 'health', rank: 0, isText: true, cell: ({ health }) => escapeInvisible(health) },
+  { title: 'health', rank: 0, isText: true, cell: ({ health }) => oneLine(health) },
   { title: 'lag', rank: 1, cell: ({ lag }) => formatCount(lag) },
   { title: 'writes/s', rank: 2, cell: ({ writesPerSecond }) => formatCount(writesPerSecond) },
   { title: 'reads/s', rank: 2, cell: ({ readsPerSecond }) => formatCount(readsPerSecond) },
@@ -38,8 +39,8 @@ const COLUMNS: readonly Column[] = [
   { title: 'read p99', rank: 3, cell: ({ readP99Ms }) => formatLatency(readP99Ms) },
   { title: 'data', rank: 4, cell: ({ dataBytes }) => formatSize(dataBytes) },
   { title: 'memory', rank: 4, cell: ({ memoryBytes }) => formatSize(memoryBytes) },
-  { title: 'version', rank: 9, isText: true, cell: ({ version }) => escapeInvisible(version ?? '-') },
-  { title: 'clients', rank: 8, isText: true, cell: ({ clients }) => escapeInvisible(clients) },
+  { title: 'version', rank: 9, isText: true, cell: ({ version }) => oneLine(version ?? '-') },
+  { title: 'clients', rank: 8, isText: true, cell: ({ clients }) => oneLine(clients) },
 ];
 const COLUMN_GAP = 2;
 
@@ -61,7 +62,7 @@ export function topLines(view: TopView, window: Window, clock: string, problem =
   const styled = (line: string, style: string): string => (hasColours ? style + line + RESET : line);
   const cut = (line: string): string => truncateTo(line, columns);
   const [heading = '', ...table] = tableOf(view.nodes, columns);
-  const notes = [problem, ...view.notes].filter((note) => note !== '').map(escapeInvisible);
+  const notes = [problem, ...view.notes].filter((note) => note !== '').map(oneLine);
   const head = summaryLines(view, clock).map(cut);
   // The table has priority over the notes, and reports how many rows it omits.
   const availableRows = Math.max(1, rows - head.length - 1 - Math.min(notes.length, 2));
@@ -94,7 +95,7 @@ function summaryLines({ clusterId, leader, term, revision, nodes }: TopView, clo
   ];
   const leaderText = leader === 0 ? 'no leader' : `node ${leader} leads in term ${term}`;
   return [
-    `${clock}  ${leaderText}, revision ${revision}, cluster ${escapeInvisible(clusterId)}`,
+    `${clock}  ${leaderText}, revision ${revision}, cluster ${oneLine(clusterId)}`,
     `${up.length} of ${nodes.length} members answer, ${rates.join(', ')}  (q ends)`,
   ];
 }

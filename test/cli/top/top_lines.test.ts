@@ -1,8 +1,9 @@
 /** Tests how `kvorum top` renders a cluster, for any window size and node status. */
 import * as assert from 'uvu/assert';
 import { type ClusterSample, viewOf } from '../../../src/cli/top/cluster_sample.ts';
-import { escapeInvisible, truncateTo, widthOf } from '../../../src/cli/top/text_width.ts';
+import { truncateTo, widthOf } from '../../../src/cli/top/text_width.ts';
 import { plainTable, topLines, type Window } from '../../../src/cli/top/top_lines.ts';
+import { oneLine } from '../../../src/observability/text_lines.ts';
 import { memberHealthMetrics } from '../../../src/service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { test } from '../../suite.ts';
@@ -111,7 +112,7 @@ test('colours mark who leads and what is wrong, and nothing else is a command to
   const rest = coloured.join('').replaceAll(/\x1b\[(?:[017]|31)?m/g, '');
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   assert.not.match(rest, /[\0-\x1f\x7f-\x9f\u202e]/);
-  assert.match(rest, /\\u\{1b\}\]0;owned\\u\{7\}\\u\{202e\}日本語/);
+  assert.match(rest, /\\x1b\]0;owned\\x07\\u202e日本語/);
   assert.ok(coloured.some((line) => line.startsWith('\x1b[1m')));
   assert.is(topLines(view, WIDE, '', evil).join('').includes('\x1b'), false);
 });
@@ -121,7 +122,7 @@ test('wide characters take two columns, accents none', () => {
   assert.is(widthOf('e\u0301'), 1);
   assert.is(widthOf('🚀!'), 3);
   assert.is(truncateTo('日本語', 5), '日本');
-  assert.is(escapeInvisible('a\tb'), 'a\\u{9}b');
+  assert.is(oneLine('a\tb'), 'a\\x09b');
 });
 
 test.run();
