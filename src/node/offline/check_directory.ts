@@ -128,7 +128,9 @@ async function checkEpochs(
 
 /** Verifies the log. Returns the index before its first entry, or 0 if there is no readable log. */
 async function checkLog(disk: Disk, path: string, damages: Damage[], notes: Damage[]): Promise<number> {
-  const lost = (await detectMissingLog(disk, path)) ?? ((await disk.exists(`${path}/log`)) ? undefined : 'the log is gone');
+  const lost =
+    (await detectMissingLog(disk, path)) ??
+    ((await disk.exists(`${path}/log`)) ? undefined : 'the log is gone');
   if (lost !== undefined) {
     damages.push({ file: `${path}/log`, offset: undefined, problem: lost });
     return 0;
