@@ -57,11 +57,11 @@ interface FinishedWrite {
   readonly answer: unknown;
 }
 
-/** How far a connection has copied the log, and when that was last recorded. */
+/** The last record of a connection that copies the log. */
 interface LogCopy {
   readonly user: string | undefined;
   readonly recordedMs: number;
-  next: number;
+  readonly from: number;
 }
 
 export class AuditMiddleware implements Middleware {
@@ -123,17 +123,11 @@ export class AuditMiddleware implements Middleware {
   #continuesCopy({ caller, identity, request }: ServiceCall, { entries }: LogPage): boolean {
     if (caller === undefined || this.#reads) return false;
     const { from } = request as LogPageRequest;
-    const [copy, nowMs, next] = [
-      this.#logCopies.get(caller),
-      this.#clock.monotonicMs(),
-      from + entries.length,
-    ];
-    const isNext = copy?.next === from && copy.user === identity?.user;
-    if (isNext && (entries.length === 0 || nowMs - copy.recordedMs < COUNTS_INTERVAL_MS)) {
-      copy.next = next;
-      return true;
-    }
-    this.#logCopies.set(caller, { user: identity?.user, recordedMs: nowMs, next });
+    const [copy, nowMs, user] = [this.#logCopies.get(caller), this.#clock.monotonicMs(), identity?.user];
+    // An archiver also rereads recent entries, to compare histories.
+    const isCovered = copy !== undefined && copy.user === user && from >= copy.from;
+    if (isCovered && (entries.length === 0 || nowMs - copy.recordedMs < COUNTS_INTERVAL_MS)) return true;
+    this.#logCopies.set(caller, { user, recordedMs: nowMs, from });
     return false;
   }
 

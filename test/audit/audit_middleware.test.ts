@@ -145,7 +145,7 @@ test('lists only the keys of the executed branch when transactions are nested', 
   assert.equal(write(txn, answer).keys, ['a-then', 'b-then', 'c-else', 'd-else']);
 });
 
-test('records a copy of the log at its start, when it jumps, and once a minute', () => {
+test('records a copy of the log at its start, when it goes back, and once a minute', () => {
   const { log, middleware, clock } = setup();
   const caller = callerOf('kvorum', {});
   const isRecorded = (from: number, count: number, more: Partial<ServiceCall> = {}): boolean => {
@@ -157,6 +157,7 @@ test('records a copy of the log at its start, when it jumps, and once a minute',
   assert.ok(isRecorded(5, 2));
   assert.equal([log.last.operation, log.last.fromIndex, log.last.entries], ['archiveLog', 5, 2]);
   assert.not.ok(isRecorded(7, 1));
+  assert.not.ok(isRecorded(6, 1), 'an entry that is read again');
   assert.ok(isRecorded(1, 7), 'an earlier position');
   assert.ok(isRecorded(8, 1, { caller: callerOf('kvorum', {}) }), 'another connection');
   clock.now += 60_000;

@@ -1,4 +1,4 @@
-/** Tests that every verifying command passes a sound input, and fails a forged, an empty and a missing one. */
+/** Tests that every verifying command passes sound input, and fails forged, empty and missing input. */
 import { generateKeyPairSync } from 'node:crypto';
 import * as fs from 'node:fs';
 import { createServer } from 'node:net';
@@ -161,12 +161,16 @@ test('check fails when the directory is forged, empty or missing', () => {
   const withoutFolders = altered('data', /^$/, () => undefined);
   for (const name of ['log', 'log.durable', 'tree'])
     fs.rmSync(join(withoutFolders, name), { recursive: true });
+  const withoutData = temporaryDirectory();
+  fs.cpSync(withoutFolders, withoutData, { recursive: true });
+  fs.mkdirSync(join(withoutData, 'log'));
   return expectAll(
     ['check'],
     [
       [[at('data')], 0, /: sound\n/],
       [[altered('data', /\.log$|MANIFEST/, flipped)], 1, /\d damages/],
-      [[altered('data', /^(log|tree)/, () => undefined)], 1, /nothing to check/],
+      [[altered('data', /^(log|tree)/, () => undefined)], 1, /the log is gone/],
+      [[withoutData], 1, /nothing to check/],
       [[withoutFolders], 1, /the log is gone/],
       [[EMPTY_FOLDER], 1, /holds no node/],
       [[MISSING], 1, /holds no node/],
