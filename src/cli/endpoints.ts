@@ -13,6 +13,7 @@ import { parseDurationMs } from '../foundation/durations.ts';
 import { readSecretFile } from '../foundation/secret_file.ts';
 import { realPorts } from '../real_ports.ts';
 import type { TlsOptions } from '../tls/tls_options.ts';
+import { authorityFiles, clientFiles, holderFiles } from './certificates/folder_layout.ts';
 import { CLIENT_VARIABLES } from './config/variables.ts';
 import { askPassword, canPrompt } from './terminal/ask_password.ts';
 import { warnIfUnreachable } from './warn_if_unreachable.ts';
@@ -30,6 +31,7 @@ export interface GlobalOptions {
   readonly json?: boolean;
   readonly timeout?: string;
   readonly user?: string;
+  readonly certsDir?: string;
   readonly cacert?: string;
   readonly cert?: string;
   readonly key?: string;
@@ -48,14 +50,27 @@ export function endpointsOf(options: GlobalOptions): string[] {
   return endpoints;
 }
 
-/** Returns the TLS file options, or undefined if none is set. */
+/** @throws KvError INVALID_ARGUMENT for an empty option, such as an unset shell variable */
+export function certsDirOf({ certsDir }: GlobalOptions): string | undefined {
+  if (certsDir === '') throw new KvError('INVALID_ARGUMENT', '--certs-dir is empty, allowed: a folder');
+  return certsDir ?? (process.env[CLIENT_VARIABLES.certsDir] || undefined);
+}
+
+/**
+ * Returns the TLS file options, or undefined if none is set. `--certs-dir` supplies those that are not named.
+ * @throws KvError CONFIG_INVALID
+ */
 export function tlsOf(options: GlobalOptions): TlsOptions | undefined {
   const [caFile, certFile, keyFile] = (['cacert', 'cert', 'key'] as const).map(
     // Treat an empty variable as unset.
     (name) => options[name] ?? (process.env[CLIENT_VARIABLES[name]] || undefined),
   );
-  if ((caFile ?? certFile ?? keyFile) === undefined) return undefined;
-  return { caFile, certFile, keyFile };
+  const folder = certsDirOf(options);
+  if ((folder ?? caFile ?? certFile ?? keyFile) === undefined) return undefined;
+  if (folder === undefined) return { caFile, certFile, keyFile };
+  const [user] = (options.user ?? process.env[CLIENT_VARIABLES.user])?.split(':') ?? [];
+  const own = (certFile ?? keyFile) === undefined ? clientFiles(folder, user) : { certFile, keyFile };
+  return { caFile: caFile ?? authorityFiles(folder).certFile, ...own };
 }
 
 export function timeoutOf(options: GlobalOptions): number | undefined {
@@ -89,6 +104,10 @@ export async function resolveCredentials(
   if (password !== undefined) return { user: given, password };
   const file = process.env[CLIENT_VARIABLES.passwordFile];
   if (file !== undefined && file !== '') return { user: given, password: readSecretFile(file) };
+  // The user's own certificate stands for the password.
+  const folder = certsDirOf(options);
+  if (folder !== undefined && tlsOf(options)?.certFile === holderFiles(folder, 'client', given).certFile)
+    return {};
   if (canPrompt()) {
     const typed = typedPasswords.get(options) ?? (await askPassword(`password of ${given}`));
     typedPasswords.set(options, typed);

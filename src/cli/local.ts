@@ -9,15 +9,19 @@ import { closeSync, existsSync, mkdirSync, openSync } from 'node:fs';
 import { join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { connectAdmin } from '../client/cluster/admin.ts';
+import { resolveTransport } from '../connect.ts';
 import { isError, KvError } from '../errors.ts';
+import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../real_ports.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
+import { enforceRightsWithRoot } from './admin/enforce_rights.ts';
+import { authorityFiles, DEFAULT_FOLDER, holderFiles, signingFiles } from './certificates/folder_layout.ts';
 import { COMMAND_NAME } from './command_name.ts';
 import { CLIENT_VARIABLES, NODE_VARIABLES } from './config/variables.ts';
-import { FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.ts';
+import { certsDirOf, FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.ts';
 import { isFree, mustBeFree } from './free_address.ts';
 import { LocalBroker } from './local_broker.ts';
-import { note, print, table } from './terminal/output.ts';
+import { fail, note, print, table } from './terminal/output.ts';
 
 const RESTART_PAUSE_MS = 3_000;
 /** A node that exits within this time counts as a failed start. After two in a row it is not restarted. */
@@ -53,6 +57,7 @@ interface LocalOptions {
   transport: string;
   durability?: string;
   tree?: string;
+  secure?: boolean;
 }
 
 interface LocalNode {
@@ -92,24 +97,45 @@ export function addLocal(program: Command): void {
     )
     .option('--durability <mode>', 'fsync (default), os or relaxed')
     .option('--tree <kind>', 'tables (default) or rocksdb')
-    .addHelpText('after', '\nExample:\n  kvorum local --nodes 3 --data ./data')
-    .action((options: LocalOptions) => new LocalCluster(options).run());
+    .option(
+      '--secure',
+      `with TLS, a root user, enforced rights and audit logs; makes what is missing in --certs-dir (default ${DEFAULT_FOLDER})`,
+    )
+    .addHelpText('after', '\nExamples:\n  kvorum local --nodes 3 --data ./data\n  kvorum local --secure')
+    .action((options: LocalOptions) => {
+      const certsDir = certsDirOf(program.opts()) ?? (options.secure === true ? DEFAULT_FOLDER : undefined);
+      return new LocalCluster(options, certsDir).run();
+    });
 }
+
+/** The files that root connects with. */
+const rootTls = (certsDir: string) => ({
+  caFile: authorityFiles(certsDir).certFile,
+  ...holderFiles(certsDir, 'client', 'root'),
+});
 
 class LocalCluster {
   readonly #options: LocalOptions;
+  /** Defined for a secure cluster. */
+  readonly #certsDir: string | undefined;
   readonly #nodes: LocalNode[];
   readonly #broker: LocalBroker | undefined;
   #stopping = false;
   #finish: () => void = () => undefined;
 
-  constructor(options: LocalOptions) {
+  constructor(options: LocalOptions, certsDir: string | undefined) {
     this.#options = options;
+    this.#certsDir = certsDir;
     const count = positiveInteger('--nodes', options.nodes);
     if (count > MAX_NODES)
       throw new KvError('INVALID_ARGUMENT', `--nodes is ${count}, allowed: 1 to ${MAX_NODES}`);
     if (options.transport !== 'tcp' && options.transport !== 'nats')
       throw new KvError('INVALID_ARGUMENT', `--transport is ${options.transport}, allowed: tcp or nats`);
+    if (options.transport === 'nats' && certsDir !== undefined)
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        'a secure cluster needs --transport tcp: the local NATS server has no TLS',
+      );
     this.#broker = options.transport === 'nats' ? new LocalBroker() : undefined;
     const etcdBase = positiveInteger('--etcd-port', options.etcdPort);
     const base = positiveInteger('--base-port', options.basePort);
@@ -141,10 +167,16 @@ class LocalCluster {
       if (this.#broker === undefined) await mustBeFree(peer);
     }
     await this.#refuseForeignData();
+    await this.#prepareCertificates();
     await this.#broker?.start();
     mkdirSync(this.#options.data, PRIVATE_DIRECTORY);
     await Promise.all(this.#nodes.map((node) => this.#start(node)));
-    await this.#announce();
+    await this.#announce().catch((error: unknown) => {
+      if (this.#stopping) return;
+      // Nodes that do not enforce rights must not pass for a secure cluster.
+      fail(error, false);
+      this.#stop();
+    });
     await finished;
     this.#broker?.stop();
   }
@@ -161,6 +193,16 @@ class LocalCluster {
     for (const { data } of this.#nodes) await refuseForeignDirectory(disk, resolve(data));
   }
 
+  async #prepareCertificates(): Promise<void> {
+    if (this.#certsDir === undefined) return;
+    const { initFolder } = await import('./certificates/certificate_folder.ts');
+    const { made } = initFolder(this.#certsDir, {});
+    if (made.length > 0) print(`kvorum: made ${made.flatMap(([files]) => files).join(', ')}`);
+    // Report a damaged or exposed key here, rather than after the wait for a leader.
+    await resolveTransport({ endpoints: [this.#nodes[0]!.client], tls: rootTls(this.#certsDir) });
+    checkPrivateFile(signingFiles(this.#certsDir, 'audit').keyFile);
+  }
+
   async #start(node: LocalNode): Promise<void> {
     // Check on every start: another cluster may have taken the port, and that must not make the node fail.
     const etcd = `127.0.0.1:${node.etcdPort}`;
@@ -171,6 +213,7 @@ class LocalCluster {
     if (this.#broker === undefined) args.push('--peer-listen', node.peer);
     else args.push('--peer-listen', 'none', '--nats', this.#broker.address);
     args.push('--etcd-listen', node.etcd ?? 'none');
+    if (this.#certsDir !== undefined) args.push('--certs-dir', this.#certsDir);
     if (this.#nodes.length > 1) args.push('--id', String(node.id), '--cluster', this.#initialCluster());
     for (const name of ['durability', 'tree'] as const) {
       const value = this.#options[name];
@@ -227,6 +270,11 @@ class LocalCluster {
     );
     const statuses = await this.#waitForLeader(startedMs);
     if (statuses === undefined) return;
+    const endpoints = this.#nodes.map(({ client }) => client).join(',');
+    if (this.#certsDir !== undefined) {
+      const { caFile: cacert, certFile: cert, keyFile: key } = rootTls(this.#certsDir);
+      await enforceRightsWithRoot({ endpoints, cacert, cert, key, timeout: `${LEADER_WAIT_MS}ms` });
+    }
     const rows = [['node', 'role', 'clients', 'etcd clients', 'peers', 'pid', 'log']];
     for (const node of this.#nodes) {
       const status = statuses.find(({ id }) => id === node.id);
@@ -255,17 +303,7 @@ class LocalCluster {
     print(
       `\nNode ${leader?.id} leads (term ${leader?.term}), after ${((Date.now() - startedMs) / 1000).toFixed(1)} s.`,
     );
-    const flag =
-      this.#options.basePort === String(FIRST_PORT)
-        ? ''
-        : ` --endpoints ${this.#nodes.map(({ client }) => client).join(',')}`;
-    print(`
-Try, from another terminal in this folder:
-  ${COMMAND_NAME} put greeting hello${flag}
-  ${COMMAND_NAME} get greeting${flag}
-  ${COMMAND_NAME} status${flag}`);
-    const etcd = this.#nodes.find((node) => node.etcd !== undefined)?.etcd;
-    if (etcd !== undefined) print(`  etcdctl --endpoints ${etcd} get greeting`);
+    this.#printExamples(endpoints);
     if (isMultiNode)
       print(`  kill -9 ${leader?.pid ?? 'PID'}  # the leader: the others take over, nothing is lost`);
     print(
@@ -273,13 +311,46 @@ Try, from another terminal in this folder:
     );
   }
 
+  #printExamples(endpoints: string): void {
+    const certsDir = this.#certsDir;
+    const { client, data } = this.#nodes[0]!;
+    const etcd = this.#nodes.find((node) => node.etcd !== undefined)?.etcd;
+    let flags = this.#options.basePort === String(FIRST_PORT) ? '' : ` --endpoints ${endpoints}`;
+    if (certsDir !== undefined) {
+      flags += ` --certs-dir ${shellQuote(certsDir)}`;
+      print('TLS is required, rights are enforced, and each node keeps an audit log. You are root.');
+    } else if (existsSync(join(data, 'audit')))
+      note('kvorum: if this data was made with --secure, start it with --secure: root has no password');
+    print(`
+Try, from another terminal in this folder:
+  ${COMMAND_NAME} put greeting hello${flags}
+  ${COMMAND_NAME} get greeting${flags}
+  ${COMMAND_NAME} status${flags}`);
+    if (certsDir === undefined) {
+      if (etcd !== undefined) print(`  etcdctl --endpoints ${etcd} get greeting`);
+      return;
+    }
+    const tls = rootTls(certsDir);
+    const files = `--cacert ${shellQuote(tls.caFile)} --cert ${shellQuote(tls.certFile)} --key ${shellQuote(tls.keyFile)}`;
+    const audit = process.env[AUDIT_VARIABLE]
+      ? join(process.env[AUDIT_VARIABLE], 'node-1')
+      : join(data, 'audit');
+    print(`  curl ${files} https://${client}/v1/kv/greeting
+  etcdctl ${files} --endpoints https://${etcd ?? client} get greeting
+  ${COMMAND_NAME} audit verify ${shellQuote(audit)} --key ${shellQuote(signingFiles(certsDir, 'audit').certFile)}
+  # in a program: await connect(${JSON.stringify({ endpoints: endpoints.split(','), tls })})`);
+  }
+
   async #waitForLeader(startedMs: number): Promise<NodeStatus[] | undefined> {
-    const endpoints = this.#nodes.map(({ client }) => client);
+    const transport = await resolveTransport({
+      endpoints: this.#nodes.map(({ client }) => client),
+      tls: this.#certsDir === undefined ? undefined : rootTls(this.#certsDir),
+    });
     let lastError: unknown;
     while (!this.#stopping && Date.now() - startedMs < LEADER_WAIT_MS) {
       if (this.#nodes.every(({ child, failures }) => child === undefined && failures >= 2)) return undefined;
       try {
-        const admin = connectAdmin({ endpoints, timeoutMs: 1_000, ports: realPorts() });
+        const admin = connectAdmin({ ...transport, timeoutMs: 1_000, ports: realPorts() });
         try {
           const statuses = await admin.clusterStatus();
           if (statuses.some(({ role }) => role === 'leader') && statuses.length === this.#nodes.length)
@@ -288,15 +359,16 @@ Try, from another terminal in this folder:
           await admin.close();
         }
       } catch (error) {
+        if (error instanceof KvError && error.code === 'AUTH_FAILED') throw error;
         lastError = error;
       }
       await new Promise((resolve) => setTimeout(resolve, 100));
     }
     if (!this.#stopping) {
       const why = isError(lastError) ? `: ${lastError.message}` : '';
-      note(
-        `kvorum: no leader after ${LEADER_WAIT_MS / 1000} s${why}; see the node.log files under ${this.#options.data}`,
-      );
+      const message = `no leader after ${LEADER_WAIT_MS / 1000} s${why}; see the node.log files under ${this.#options.data}`;
+      if (this.#certsDir !== undefined) throw new KvError('UNAVAILABLE', message);
+      note(`kvorum: ${message}`);
     }
     return undefined;
   }

@@ -25,6 +25,10 @@ export function createProgram(addCommands: AddCommands): Command {
       'who to be, where rights are enforced (else KVORUM_USER); the password comes from --password-file, KVORUM_PASSWORD, KVORUM_PASSWORD_FILE or the prompt',
     )
     .option(
+      '--certs-dir <folder>',
+      'use TLS with the files of `kvorum certs init`, as a node or as a client (else KVORUM_CERTS_DIR)',
+    )
+    .option(
       '--cacert <file>',
       "connect over TLS: the authority of the nodes' certificates (else KVORUM_CACERT)",
     )

@@ -9,7 +9,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Command, Option } from 'commander';
-import { isAddress } from '../config.ts';
+import { type Config, isAddress } from '../config.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { isPeerAddress } from '../foundation/address.ts';
 import { decodeTextFile } from '../foundation/text_file.ts';
@@ -22,7 +22,7 @@ import {
   withSettingOptions,
 } from './config/setting_options.ts';
 import { NODE_VARIABLES } from './config/variables.ts';
-import { type GlobalOptions, positiveInteger, resolveCredentials, tlsOf } from './endpoints.ts';
+import { certsDirOf, type GlobalOptions, positiveInteger, resolveCredentials, tlsOf } from './endpoints.ts';
 import type { Tracing } from './start_tracing.ts';
 import { EXIT_FAILED, fail, note, print } from './terminal/output.ts';
 
@@ -79,6 +79,7 @@ export function addServe(program: Command): void {
       `
 Examples:
   kvorum serve --data ./node                              a cluster of one
+  kvorum serve --data ./node --certs-dir ./certs          with TLS, signed tokens and an audit log
   kvorum serve --data ./node2 --listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411 --join 127.0.0.1:7400
   kvorum serve --data ./a --id 1 --listen 10.0.0.1:7400 --peer-listen 10.0.0.1:7401 \\
       --cluster 1=10.0.0.1:7401/10.0.0.1:7400,2=10.0.0.2:7401/10.0.0.2:7400,3=10.0.0.3:7401/10.0.0.3:7400
@@ -95,7 +96,12 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     () => server,
     () => tracing,
   );
-  const { config, given } = await readSettings(options);
+  const globals: GlobalOptions = command.optsWithGlobals();
+  const certsDir = certsDirOf(globals);
+  const founders = foundersOf(options);
+  const join = options.join ?? joinFileAddress(options.joinFile);
+  const facts = { data: options.data, founders, isJoining: join !== undefined };
+  const { config, given } = await readSettings(options, certsDir, facts);
   await warnOfUnknownVariables();
   // Imported lazily, so that client commands do not pay for loading the server.
   const [{ startServer }, { pinoLogger }, { allowHeapGrowth }] = await Promise.all([
@@ -104,9 +110,11 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     import('./heap_growth.ts'),
   ]);
   allowHeapGrowth();
-  const founders = foundersOf(options);
-  const join = options.join ?? joinFileAddress(options.joinFile);
   const logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });
+  if (certsDir !== undefined && config.audit.signKeyFile === undefined)
+    logger.warn(`${certsDir} has no audit-key.pem, so this node keeps no signed audit log`, {
+      correctWith: `kvorum certs init --dir ${certsDir}`,
+    });
   tracing = await loadTracing(process.env);
   const serverOptions: ServerOptions = {
     path: options.data,
@@ -116,7 +124,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     tracer: tracing?.tracer,
     etcdListenIfFree: ETCD_LISTEN,
     join,
-    joinAs: join === undefined ? undefined : await joinAs(command.optsWithGlobals()),
+    joinAs: join === undefined ? undefined : await joinAs(globals, config),
     learner: options.learner === true || options.standby === true,
   };
   server = await startServer(serverOptions).catch((error: unknown) => {
@@ -151,10 +159,13 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   process.exit(0);
 }
 
-const joinAs = async (globals: GlobalOptions): Promise<ServerOptions['joinAs']> => ({
-  ...(await resolveCredentials(globals)),
-  tls: tlsOf(globals),
-});
+async function joinAs(globals: GlobalOptions, config: Config): Promise<ServerOptions['joinAs']> {
+  const tls = tlsOf(globals);
+  const { certFile, keyFile } = config.tls;
+  // A node's folder need not hold the certificate of a user.
+  const showsOwn = certsDirOf(globals) !== undefined && tls?.certFile === undefined;
+  return { ...(await resolveCredentials(globals)), tls: showsOwn ? { ...tls, certFile, keyFile } : tls };
+}
 
 /** Loads tracing only if an OTEL_ variable is set. */
 async function loadTracing(variables: NodeJS.ProcessEnv): Promise<Tracing | undefined> {

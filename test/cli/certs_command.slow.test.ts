@@ -10,7 +10,7 @@ import * as assert from 'uvu/assert';
 import { namesOf } from '../../src/certificates/names.ts';
 import { writeFiles } from '../../src/cli/certificates/certificate_files.ts';
 import {
-  initAuthority,
+  initFolder,
   issueForClient,
   issueForNode,
   revoke,
@@ -25,15 +25,7 @@ const pathOf = (name: string): string => join(directory, name);
 const dir = ['--dir', directory];
 const nowMs = Date.now();
 const namesIn = (path: string) => namesOf(new X509Certificate(readFileSync(path)).raw);
-const issueNode = (request: Partial<Parameters<typeof issueForNode>[1]>) =>
-  issueForNode(directory, {
-    id: undefined,
-    hosts: undefined,
-    name: undefined,
-    cluster: undefined,
-    days: undefined,
-    ...request,
-  });
+const issueNode = (request: Parameters<typeof issueForNode>[1]) => issueForNode(directory, request);
 
 const error = (pattern: RegExp) => (thrown: unknown) =>
   thrown instanceof KvError && pattern.test(thrown.message);
@@ -47,7 +39,8 @@ test('an authority, a node, a user, and one who is revoked', async () => {
   assert.is(made.stdout, `${pathOf('ca.pem')}\n${pathOf('ca-key.pem')}\n`);
   assert.match(made.stderr, /certs node --dir \S+ --id 1 --host/);
   assert.is(statSync(directory).mode & 0o777, 0o700);
-  assert.is(statSync(pathOf('ca-key.pem')).mode & 0o777, 0o600);
+  for (const name of ['ca', 'node-shared', 'client-root', 'token', 'audit'])
+    assert.is(statSync(pathOf(`${name}-key.pem`)).mode & 0o777, 0o600, name);
 
   const node = await kvorum(['certs', 'node', '--id', '2', '--host', 'db2.example.com, 10.0.0.2', ...dir]);
   assert.is(node.stdout, `${pathOf('node-2.pem')}\n${pathOf('node-2-key.pem')}\n`);
@@ -60,7 +53,9 @@ test('an authority, a node, a user, and one who is revoked', async () => {
   const { certificate, key } = JSON.parse(ann.stdout);
   assert.equal([certificate, key], [pathOf('client-ann.pem'), pathOf('client-ann-key.pem')]);
   const revoked = await kvorum(['certs', 'revoke', certificate, ...dir]);
-  assert.equal([revoked.stdout, revoked.stderr], [`${pathOf('revoked.pem')}\n`, '1 revoked\n']);
+  assert.is(revoked.stdout, `${pathOf('revoked.pem')}\n`);
+  assert.match(revoked.stderr, /^revoked "ann", serial [0-9A-F]{32}\n1 revoked in all\. .*\n.*copy the list/);
+  assert.is(revoke(directory, [certificate]).certificates[0]?.isNew, false);
 
   const shown = await kvorum(['certs', 'show', certificate, key, pathOf('revoked.pem'), '--json']);
   assert.is(shown.status, 1);
@@ -75,11 +70,11 @@ test('an authority, a node, a user, and one who is revoked', async () => {
 
 test('an authority is never overwritten, nor is half of one', () => {
   const before = readFileSync(pathOf('ca.pem'));
-  assert.throws(() => initAuthority(directory, 'main', undefined), error(/ca\.pem is there already/));
+  assert.throws(() => initFolder(directory, { cluster: 'main' }), error(/ca\.pem is there already/));
   const half = pathOf('half');
   mkdirSync(half);
   writeFileSync(join(half, 'ca-key.pem'), 'mine');
-  assert.throws(() => initAuthority(half, 'main', undefined), error(/ca-key\.pem is there already/));
+  assert.throws(() => initFolder(half, {}), error(/ca-key\.pem is there already/));
   // Simulates another command creating the file after the existence check.
   assert.throws(
     () => writeFiles([{ path: join(half, 'ca-key.pem'), text: 'new', secret: true }], false),
@@ -87,7 +82,23 @@ test('an authority is never overwritten, nor is half of one', () => {
   );
   assert.equal([readFileSync(join(half, 'ca-key.pem'), 'utf8'), readdirSync(half)], ['mine', ['ca-key.pem']]);
   assert.equal(readFileSync(pathOf('ca.pem')), before);
-  assert.throws(() => initAuthority(pathOf('x'), 'a/b', undefined), error(/^the cluster is "a\/b"/));
+  assert.throws(() => initFolder(pathOf('x'), { cluster: 'a/b' }), error(/^the cluster is "a\/b"/));
+});
+
+test('init adds what a folder lacks and changes no file when it runs again', async () => {
+  const folder = temporaryDirectory();
+  const contents = () => readdirSync(folder).map((name) => `${name} ${readFileSync(join(folder, name))}`);
+  initFolder(folder, { hosts: ['db1.example.com'] });
+  revoke(folder, [issueForClient(folder, 'ann', undefined).certificate]);
+  const complete = contents();
+  const again = await kvorum(['certs', 'init', '--dir', folder]);
+  assert.equal([again.status, contents()], [1, complete]);
+  assert.throws(() => initFolder(folder, { hosts: ['db2.example.com'] }), error(/but not for db2/));
+  for (const name of ['audit-key.pem', 'audit-pub.pem']) rmSync(join(folder, name));
+  const older = contents();
+  const { made } = JSON.parse((await kvorum(['certs', 'init', '--certs-dir', folder, '--json'])).stdout);
+  assert.equal(made, [join(folder, 'audit-pub.pem'), join(folder, 'audit-key.pem')]);
+  assert.equal(contents().slice(2), older);
 });
 
 test('a node without an id; the hosts of this machine', () => {

@@ -31,7 +31,7 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
     before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],
   },
   'docs/rest.md': ONE_NODE,
-  'docs/security.md': ONE_NODE,
+  'docs/security.md': { skip: 'security.slow.test.ts walks it' },
   'docs/disasters.md': { skip: 'disasters.slow.test.ts walks it' },
   'docs/kubernetes.md': { skip: 'needs a cluster: test/deploy/ runs its pods without one' },
   'docs/top.md': ONE_NODE,

@@ -17,6 +17,7 @@ import {
   table,
 } from '../terminal/output.ts';
 import { firstLineOfInput } from '../terminal/standard_input.ts';
+import { enforceRightsWithRoot } from './enforce_rights.ts';
 
 interface PasswordFlags {
   /** False with `--no-password`. */
@@ -52,12 +53,15 @@ function addAuth(program: Command, globals: Globals, reportSuccess: ReportSucces
   auth
     .command('enable')
     .description('from now on nobody does anything without a right to it')
-    .action(() =>
-      withStore(globals(), async (store) => {
-        await store.auth.enable();
-        reportSuccess('rights are enforced');
-      }),
-    );
+    .option(
+      '--add-root',
+      'add the user root first if it is missing, without a password: its certificate acts as root',
+    )
+    .action(async ({ addRoot }: { addRoot?: boolean }) => {
+      if (addRoot === true) await enforceRightsWithRoot(globals());
+      else await withStore(globals(), (store) => store.auth.enable());
+      reportSuccess('rights are enforced');
+    });
   auth
     .command('disable')
     .description('everybody may do everything')

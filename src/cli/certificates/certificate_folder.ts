@@ -1,14 +1,12 @@
 /**
- * Manages the directory of a development CA: `ca.pem`, `ca-key.pem`, `revoked.pem`, and a pair of files for
- * each certificate.
+ * Manages the folder of a small CA: the authority, its revocation list, the certificates that it has issued,
+ * and the keys that sign tokens and audit logs.
  *
- * Invariants:
- * - An existing CA is never overwritten.
- * - A user-supplied name cannot escape the directory.
- * - Two names never map to the same file, even on a case-insensitive file system.
+ * Invariant: `initFolder` never overwrites a file.
  */
-import { createHash, X509Certificate } from 'node:crypto';
+import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { existsSync } from 'node:fs';
+import { isIP } from 'node:net';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import {
@@ -17,18 +15,23 @@ import {
   issueCertificate,
   makeAuthority,
 } from '../../certificates/authority.ts';
-import { isHost, namesOf } from '../../certificates/names.ts';
+import { alternativeNames, isHost, namesOf } from '../../certificates/names.ts';
 import { pemBlocks } from '../../certificates/pem.ts';
-import { issueRevocationList, readRevocationList } from '../../certificates/revocation_list.ts';
+import {
+  CRL_FILE_NAME,
+  CRL_PEM_LABEL,
+  issueRevocationList,
+  readRevocationList,
+} from '../../certificates/revocation_list.ts';
 import { KvError } from '../../errors.ts';
 import { isNatsName } from '../../foundation/address.ts';
 import { COMMAND_NAME } from '../command_name.ts';
 import { makeFolder, readBytes, readCertificate, writeFiles } from './certificate_files.ts';
+import { authorityFiles, type FilePair, holderFiles, SHARED_NODE, signingFiles } from './folder_layout.ts';
 
 /** Node certificates carry the URI `kvorum://CLUSTER/ID`. The CA certificate carries `kvorum://CLUSTER`. */
 const SCHEME = 'kvorum://';
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
-const MAX_PLAIN_NAME_LENGTH = 64;
 
 export interface IssuedFiles {
   readonly certificate: string;
@@ -36,15 +39,83 @@ export interface IssuedFiles {
   readonly until: string;
 }
 
-/** @throws KvError if the CA certificate or key already exists */
-export function initAuthority(directory: string, cluster: string, days: number | undefined): IssuedFiles {
-  const [certificate, key] = authorityPaths(directory);
-  for (const path of [certificate, key])
-    if (existsSync(path))
-      throw new KvError(
-        'INVALID_ARGUMENT',
-        `${path} is there already, and an authority is never overwritten. For another one: --dir FOLDER`,
-      );
+export interface FolderRequest {
+  readonly cluster?: string | undefined;
+  /** The hosts of all nodes, beside those of this machine. */
+  readonly hosts?: readonly string[] | undefined;
+  /** How long a new authority is valid. */
+  readonly days?: number | undefined;
+}
+
+export interface InitializedFolder {
+  readonly authority: IssuedFiles;
+  /** The files that were missing, with their purposes. */
+  readonly made: readonly (readonly [files: string[], purpose: string])[];
+}
+
+/**
+ * Makes whatever a secure cluster needs and the folder lacks.
+ * @throws KvError if the request contradicts a file that exists
+ */
+export function initFolder(directory: string, request: FolderRequest): InitializedFolder {
+  const { cluster, days } = request;
+  const hosts = [...(request.hosts ?? []), ...localHosts()];
+  const [ca, node] = [authorityFiles(directory), holderFiles(directory, 'node', SHARED_NODE)];
+  // Reject a bad host before anything is written.
+  alternativeNames(hosts, []);
+  if (exists(ca) && (!existsSync(ca.certFile) || days !== undefined)) throw authorityExistsError(ca);
+  if (exists(ca) && cluster !== undefined && cluster !== (kvorumNameOf(ca.certFile)?.cluster ?? 'main'))
+    throw authorityExistsError(ca);
+  const newHost = exists(node) ? request.hosts?.find((host) => !isForHost(node.certFile, host)) : undefined;
+  if (newHost !== undefined)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `${node.certFile} is there already, but not for ${newHost}: replace it with \`${COMMAND_NAME} certs node --dir ${directory} --name ${SHARED_NODE} --host LIST\``,
+    );
+  const made: [string[], string][] = [];
+  const make = (files: string[], purpose: string, write: () => unknown): void => {
+    if (files.some((file) => existsSync(file))) return;
+    write();
+    made.push([files, purpose]);
+  };
+  make(Object.values(ca), 'the authority', () => makeAuthorityFiles(directory, cluster ?? 'main', days));
+  make([join(directory, CRL_FILE_NAME)], 'the revocation list, empty', () => revoke(directory, []));
+  make(Object.values(node), `all nodes at ${[...new Set(hosts)].join(', ')}`, () =>
+    issueForNode(directory, { hosts, name: SHARED_NODE }),
+  );
+  make(Object.values(holderFiles(directory, 'client', 'root')), 'the user root', () =>
+    issueForClient(directory, 'root', undefined),
+  );
+  for (const [use, purpose] of [
+    ['token', 'signs tokens'],
+    ['audit', 'signs audit logs'],
+  ] as const) {
+    const files = signingFiles(directory, use);
+    make(Object.values(files), purpose, () => makeSigningKey(files));
+  }
+  return { authority: describe(ca), made };
+}
+
+const exists = ({ certFile, keyFile }: FilePair): boolean => existsSync(certFile) || existsSync(keyFile);
+
+const localHosts = (): string[] => [...LOCAL_HOSTS, ...[hostname()].filter(isHost)];
+
+export const authorityExistsError = ({ certFile, keyFile }: FilePair): KvError =>
+  new KvError(
+    'INVALID_ARGUMENT',
+    `${existsSync(certFile) ? certFile : keyFile} is there already, and an authority is never overwritten. For another one: --dir FOLDER`,
+  );
+
+function makeSigningKey(files: FilePair): void {
+  const { publicKey, privateKey } = generateKeyPairSync('ec', {
+    namedCurve: 'P-256',
+    publicKeyEncoding: { type: 'spki', format: 'pem' },
+    privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+  });
+  save(files, { certificatePem: publicKey, keyPem: privateKey }, false);
+}
+
+function makeAuthorityFiles(directory: string, cluster: string, days: number | undefined): void {
   const nowMs = Date.now();
   const issued = makeAuthority({
     // The date distinguishes this CA from a later replacement.
@@ -54,17 +125,17 @@ export function initAuthority(directory: string, cluster: string, days: number |
     nowMs,
   });
   makeFolder(directory);
-  return save(certificate, key, issued, false);
+  save(authorityFiles(directory), issued, false);
 }
 
 export interface NodeRequest {
-  readonly id: number | undefined;
-  readonly hosts: readonly string[] | undefined;
+  readonly id?: number | undefined;
+  readonly hosts?: readonly string[] | undefined;
   /** The name used for the files. Defaults to the id, then to the first host. */
-  readonly name: string | undefined;
+  readonly name?: string | undefined;
   /** Overrides the cluster name in the CA certificate. */
-  readonly cluster: string | undefined;
-  readonly days: number | undefined;
+  readonly cluster?: string | undefined;
+  readonly days?: number | undefined;
 }
 
 export function issueForNode(
@@ -72,13 +143,15 @@ export function issueForNode(
   request: NodeRequest,
 ): IssuedFiles & { readonly names: readonly string[] } {
   const authority = readAuthority(directory);
-  const cluster = checkCluster(request.cluster ?? clusterOf(authority) ?? 'main');
-  const { id, days, hosts = [...LOCAL_HOSTS, ...[hostname()].filter(isHost)] } = request;
+  const cluster = checkCluster(
+    request.cluster ?? kvorumNameOf(authorityFiles(directory).certFile)?.cluster ?? 'main',
+  );
+  const { id, days, hosts = localHosts() } = request;
   const uri = id === undefined ? SCHEME + cluster : `${SCHEME}${cluster}/${id}`;
   const name = request.name ?? id?.toString() ?? hosts[0] ?? '';
   const unique = [...new Set(hosts)];
   const commonName = `node-${name}`.slice(0, 64);
-  const issued = issue(directory, authority, `node-${fileNameOf(name)}`, {
+  const issued = issue(authority, holderFiles(directory, 'node', name), {
     commonName,
     usage: 'node',
     hosts: unique,
@@ -91,44 +164,72 @@ export function issueForNode(
 /** @param name The user name, which must be a valid common name. */
 export function issueForClient(directory: string, name: string, days: number | undefined): IssuedFiles {
   const authority = readAuthority(directory);
-  return issue(directory, authority, `client-${fileNameOf(name)}`, {
+  return issue(authority, holderFiles(directory, 'client', name), {
     commonName: name,
     usage: 'client',
     days,
   });
 }
 
-/** Adds certificates to the revocation list. With no files, reissues the list with its existing entries. */
-export function revoke(
-  directory: string,
-  files: readonly string[],
-): { readonly list: string; readonly count: number } {
-  const authority = readAuthority(directory);
-  const list = join(directory, 'revoked.pem');
-  const earlier = existsSync(list) ? readBytes(list).toString() : undefined;
-  const text = issueRevocationList(authority, files.map(readCertificate), { nowMs: Date.now(), earlier });
-  writeFiles([{ path: list, text }], true);
-  return { list, count: readRevocationList(pemBlocks(text)[0]!.der).serials.length };
+export interface Revoked {
+  readonly list: string;
+  /** All entries of the list. */
+  readonly count: number;
+  readonly certificates: readonly {
+    readonly name: string;
+    readonly serial: string;
+    readonly isNew: boolean;
+  }[];
 }
 
-const authorityPaths = (directory: string): [string, string] => [
-  join(directory, 'ca.pem'),
-  join(directory, 'ca-key.pem'),
-];
+/** Adds certificates to the revocation list. With no files, reissues the list with its existing entries. */
+export function revoke(directory: string, files: readonly string[]): Revoked {
+  const authority = readAuthority(directory);
+  const list = join(directory, CRL_FILE_NAME);
+  const earlier = existsSync(list) ? readBytes(list).toString() : undefined;
+  const pems = files.map(readCertificate);
+  const text = issueRevocationList(authority, pems, { nowMs: Date.now(), earlier });
+  const before = earlier === undefined ? [] : serialsOf(earlier);
+  writeFiles([{ path: list, text }], true);
+  const certificates = pems.map((pem) => {
+    const { raw, serialNumber: serial } = new X509Certificate(pem);
+    return { name: namesOf(raw).commonName ?? '', serial, isNew: !before.includes(serial) };
+  });
+  return { list, count: serialsOf(text).length, certificates };
+}
+
+const serialsOf = (list: string): readonly string[] =>
+  readRevocationList(pemBlocks(list).find(({ label }) => label === CRL_PEM_LABEL)!.der).serials;
 
 function readAuthority(directory: string): CertificateAndKey {
-  const [certificate, key] = authorityPaths(directory);
-  if (!existsSync(certificate) && !existsSync(key))
+  const files = authorityFiles(directory);
+  if (!exists(files))
     throw new KvError(
       'NOT_FOUND',
       `there is no authority in ${directory}: make one with \`${COMMAND_NAME} certs init\`, or name its folder with --dir`,
     );
-  return { certificatePem: readCertificate(certificate), keyPem: readBytes(key).toString() };
+  return { certificatePem: readCertificate(files.certFile), keyPem: readBytes(files.keyFile).toString() };
 }
 
-function clusterOf({ certificatePem }: CertificateAndKey): string | undefined {
-  const { uris } = namesOf(new X509Certificate(certificatePem).raw);
-  return uris.find((uri) => uri.startsWith(SCHEME))?.slice(SCHEME.length);
+function certificateIn(file: string): X509Certificate {
+  const pem = readCertificate(file);
+  try {
+    return new X509Certificate(pem);
+  } catch (cause) {
+    throw new KvError('INVALID_ARGUMENT', `${file} holds a certificate that is damaged`, { cause });
+  }
+}
+
+/** Returns the cluster and node that a certificate's URI names. */
+export function kvorumNameOf(certFile: string): { cluster: string; id: number | undefined } | undefined {
+  const uri = namesOf(certificateIn(certFile).raw).uris.find((one) => one.startsWith(SCHEME));
+  const [cluster, id] = uri?.slice(SCHEME.length).split('/') ?? [];
+  return cluster === undefined ? undefined : { cluster, id: id === undefined ? undefined : Number(id) };
+}
+
+export function isForHost(certFile: string, host: string): boolean {
+  const certificate = certificateIn(certFile);
+  return (isIP(host) === 0 ? certificate.checkHost(host) : certificate.checkIP(host)) !== undefined;
 }
 
 function checkCluster(cluster: string): string {
@@ -140,36 +241,26 @@ function checkCluster(cluster: string): string {
 }
 
 function issue(
-  directory: string,
   authority: CertificateAndKey,
-  fileName: string,
+  files: FilePair,
   options: Omit<CertificateOptions, 'nowMs'>,
 ): IssuedFiles {
-  const issued = issueCertificate(authority, { ...options, nowMs: Date.now() });
-  return save(join(directory, `${fileName}.pem`), join(directory, `${fileName}-key.pem`), issued, true);
+  save(files, issueCertificate(authority, { ...options, nowMs: Date.now() }), true);
+  return describe(files);
 }
 
-function save(certificate: string, key: string, issued: CertificateAndKey, mayReplace: boolean): IssuedFiles {
+function save({ certFile, keyFile }: FilePair, issued: CertificateAndKey, mayReplace: boolean): void {
   writeFiles(
     [
-      { path: key, text: issued.keyPem, secret: true },
-      { path: certificate, text: issued.certificatePem },
+      { path: keyFile, text: issued.keyPem, secret: true },
+      { path: certFile, text: issued.certificatePem },
     ],
     mayReplace,
   );
-  return {
-    certificate,
-    key,
-    until: new Date(new X509Certificate(issued.certificatePem).validTo).toISOString(),
-  };
 }
 
-/**
- * Returns a simple lowercase name unchanged, and appends a hash to any other. A name ending in `-key` also
- * gets a hash, because it could collide with another name's key file.
- */
-function fileNameOf(name: string): string {
-  const plain = name.replaceAll(/[^A-Za-z0-9._@-]/g, '_').slice(0, MAX_PLAIN_NAME_LENGTH);
-  if (plain === name && plain === plain.toLowerCase() && !/^$|-key$/.test(plain)) return plain;
-  return `${plain}-${createHash('sha256').update(name).digest('hex').slice(0, 12)}`;
-}
+const describe = ({ certFile, keyFile }: FilePair): IssuedFiles => ({
+  certificate: certFile,
+  key: keyFile,
+  until: new Date(certificateIn(certFile).validTo).toISOString(),
+});

@@ -1,13 +1,15 @@
 /** `kvorum certs`: creates a CA and issues certificates, for development and small teams. */
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
+import { shellQuote } from '../../foundation/private_file.ts';
 import { COMMAND_NAME } from '../command_name.ts';
-import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
-import { fail, note, print, printJson } from '../terminal/output.ts';
+import { certsDirOf, type GlobalOptions, positiveInteger } from '../endpoints.ts';
+import { fail, note, print, printJson, table } from '../terminal/output.ts';
 import type { IssuedFiles } from './certificate_folder.ts';
+import { authorityFiles, DEFAULT_FOLDER } from './folder_layout.ts';
 
 interface Flags {
-  dir: string;
+  dir?: string;
   days?: string;
 }
 
@@ -17,6 +19,9 @@ const loadDescribeModule = () => import('./describe_certificates.ts');
 
 const daysOf = ({ days }: Flags): number | undefined =>
   days === undefined ? undefined : positiveInteger('--days', days);
+
+const hostsOf = (list: string | undefined): string[] | undefined =>
+  list?.split(',').map((host) => host.trim());
 
 export function addCertsCommands(program: Command): void {
   const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
@@ -28,7 +33,11 @@ export function addCertsCommands(program: Command): void {
       '\nExamples:\n  kvorum certs init\n  kvorum certs node --id 1 --host db1.example.com,10.0.0.1\n  kvorum certs client ann',
     );
   const withDirectory = (command: Command): Command =>
-    command.option('--dir <folder>', 'where the authority and its certificates are', './certs');
+    command.option(
+      '--dir <folder>',
+      `where the authority and its certificates are (default: --certs-dir, else ${DEFAULT_FOLDER})`,
+    );
+  const folderOf = ({ dir }: Flags): string => dir ?? certsDirOf(program.opts()) ?? DEFAULT_FOLDER;
 
   const report = ({ certificate, key, until }: IssuedFiles, more: Record<string, unknown> = {}): void => {
     if (isJson()) return printJson({ certificate, key, until, ...more });
@@ -37,17 +46,31 @@ export function addCertsCommands(program: Command): void {
   };
 
   withDirectory(certs.command('init'))
-    .description('make an authority: ca.pem and ca-key.pem')
-    .option('--cluster <name>', 'the cluster that its nodes belong to', 'main')
-    .option('--days <n>', 'how long it is valid (default 3650)')
-    .addHelpText('after', '\nExample:\n  kvorum certs init --dir ./certs --cluster main')
-    .action(async (flags: Flags & { cluster: string }) => {
-      report((await loadFolderModule()).initAuthority(flags.dir, flags.cluster, daysOf(flags)));
-      const where = flags.dir === './certs' ? '' : ` --dir ${flags.dir}`;
-      note(`Keep ca-key.pem secret: with it anyone can make certificates. Nodes need only ca.pem.
-Next, a certificate for each node and each user:
-  ${COMMAND_NAME} certs node${where} --id 1 --host db1.example.com,10.0.0.1
-  ${COMMAND_NAME} certs client${where} ann`);
+    .description(
+      'make all that a secure cluster needs: an authority, certificates for the nodes and for root, keys for tokens and audit; keeps files that exist',
+    )
+    .option('--host <list>', "HOST,... names and addresses of all nodes, beside this machine's")
+    .option('--cluster <name>', 'the cluster that its nodes belong to (default main)')
+    .option('--days <n>', 'how long the authority is valid (default 3650)')
+    .addHelpText('after', '\nExample:\n  kvorum certs init --dir ./certs --host 10.0.0.1,10.0.0.2,10.0.0.3')
+    .action(async (flags: Flags & { cluster?: string; host?: string }) => {
+      const { initFolder, authorityExistsError } = await loadFolderModule();
+      const folder = folderOf(flags);
+      const request = { cluster: flags.cluster, hosts: hostsOf(flags.host), days: daysOf(flags) };
+      const { authority, made } = initFolder(folder, request);
+      if (made.length === 0) throw authorityExistsError(authorityFiles(folder));
+      report(authority, { made: made.flatMap(([files]) => files) });
+      const where = shellQuote(folder);
+      note(`${table([['made', 'for'], ...made.map(([files, purpose]) => [files.join(' '), purpose])])}
+Keep ca-key.pem secret: with it anyone can make certificates. Nodes do not need it.
+Next, a cluster on this machine:
+  ${COMMAND_NAME} local --secure --certs-dir ${where}
+Or a node on each machine, and then rights:
+  ${COMMAND_NAME} serve --data ./node --certs-dir ${where}
+  ${COMMAND_NAME} auth enable --add-root --certs-dir ${where}
+A certificate of its own for a node or a user:
+  ${COMMAND_NAME} certs node --dir ${where} --id 1 --host db1.example.com,10.0.0.1
+  ${COMMAND_NAME} certs client --dir ${where} ann`);
     });
 
   withDirectory(certs.command('node'))
@@ -62,9 +85,9 @@ Next, a certificate for each node and each user:
     .option('--days <n>', 'how long it is valid (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs node --id 1 --host db1.example.com,10.0.0.1')
     .action(async (flags: Flags & { id?: string; host?: string; name?: string; cluster?: string }) => {
-      const { names, ...made } = (await loadFolderModule()).issueForNode(flags.dir, {
+      const { names, ...made } = (await loadFolderModule()).issueForNode(folderOf(flags), {
         id: flags.id === undefined ? undefined : positiveInteger('--id', flags.id),
-        hosts: flags.host?.split(',').map((host) => host.trim()),
+        hosts: hostsOf(flags.host),
         name: flags.name,
         cluster: flags.cluster,
         days: daysOf(flags),
@@ -79,18 +102,21 @@ Next, a certificate for each node and each user:
     .option('--days <n>', 'how long it is valid (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs client ann')
     .action(async (name: string, flags: Flags) =>
-      report((await loadFolderModule()).issueForClient(flags.dir, name, daysOf(flags))),
+      report((await loadFolderModule()).issueForClient(folderOf(flags), name, daysOf(flags))),
     );
 
   withDirectory(certs.command('revoke'))
     .description('add certificates to the list of those that nodes refuse: revoked.pem')
     .argument('[file...]', 'certificates; without any, the list is made anew with those it has')
     .addHelpText('after', '\nExample:\n  kvorum certs revoke certs/client-ann.pem')
-    .action(async (files: string[], { dir }: Flags) => {
-      const { list, count } = (await loadFolderModule()).revoke(dir, files);
-      if (isJson()) return printJson({ list, revoked: count });
+    .action(async (files: string[], flags: Flags) => {
+      const { list, count, certificates } = (await loadFolderModule()).revoke(folderOf(flags), files);
+      if (isJson()) return printJson({ list, revoked: count, certificates });
       print(list);
-      note(`${count} revoked`);
+      for (const { name, serial, isNew } of certificates)
+        note(`${isNew ? 'revoked' : 'already revoked:'} ${JSON.stringify(name)}, serial ${serial}`);
+      note(`${count} revoked in all. Nodes that read this folder close and refuse their connections within seconds.
+On other machines, copy the list beside ca.pem, or to crlFile where that is set.`);
     });
 
   certs

@@ -3,7 +3,7 @@
  */
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
-import type { GlobalOptions } from '../endpoints.ts';
+import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { print, printJson } from '../terminal/output.ts';
 import { readSettings, type SettingOptions, withSettingOptions } from './setting_options.ts';
 
@@ -38,7 +38,7 @@ export function addConfigCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  KVORUM_NODE_LOG_LEVEL=warn kvorum config print --config kvorum.yaml')
     .action(async (options: SettingOptions & { given?: boolean }) => {
       const { settingsAsYaml, settingsAsJson } = await import('./format_settings.ts');
-      const settings = await readSettings(options);
+      const settings = await readSettings(options, certsDirOf(globals()));
       if (globals().json) printJson(settingsAsJson(settings, options.given === true));
       else print(settingsAsYaml(settings, options.given === true));
     });

@@ -1,6 +1,7 @@
 /** Options of a command that are settings of a node: `--listen` is `server.clientListen`. */
 import { type Command, Option } from 'commander';
 import type { EffectiveSettings } from './effective_settings.ts';
+import type { NodeFacts } from './folder_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
 import { CONFIG_VARIABLE } from './variables.ts';
 
@@ -271,8 +272,15 @@ export function withSettingOptions(command: Command): Command {
   return command;
 }
 
-/** @throws KvError CONFIG_INVALID */
-export async function readSettings(options: SettingOptions): Promise<EffectiveSettings> {
+/**
+ * @param certsDir A certificate folder, whose settings all other sources override.
+ * @throws KvError CONFIG_INVALID
+ */
+export async function readSettings(
+  options: SettingOptions,
+  certsDir?: string,
+  node: NodeFacts = {},
+): Promise<EffectiveSettings> {
   const sources: SettingsSource[] = [];
   if (options.config !== undefined) {
     // Imported lazily, so that the JSON and YAML parsers load only when there is a config file.
@@ -284,7 +292,10 @@ export async function readSettings(options: SettingOptions): Promise<EffectiveSe
     import('./effective_settings.ts'),
   ]);
   sources.push(environmentSettings(process.env), optionSettings(options));
-  return effectiveSettings(sources);
+  const settings = effectiveSettings(sources);
+  if (certsDir === undefined) return settings;
+  const { folderSettings } = await import('./folder_settings.ts');
+  return effectiveSettings([await folderSettings(certsDir, settings.config, node), ...sources]);
 }
 
 function optionSettings(options: SettingOptions): SettingsSource {

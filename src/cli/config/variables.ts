@@ -15,6 +15,7 @@ export const CLIENT_VARIABLES = {
   endpoints: 'KVORUM_ENDPOINTS',
   user: 'KVORUM_USER',
   password: 'KVORUM_PASSWORD',
+  certsDir: 'KVORUM_CERTS_DIR',
   cacert: 'KVORUM_CACERT',
   cert: 'KVORUM_CERT',
   key: 'KVORUM_KEY',

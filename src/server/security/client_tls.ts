@@ -163,7 +163,7 @@ function checkPlaintext(mode: ClientTlsMode['mode']): CertificateCheck {
     mode === 'require'
       ? new KvError(
           'UNSUPPORTED',
-          'the node takes connections over TLS only: connect with tls or https://, on the command line with --cacert',
+          'the node takes connections over TLS only: connect with tls or https://, on the command line with --certs-dir or --cacert',
         )
       : undefined;
   return { name: undefined, refusal };
