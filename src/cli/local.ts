@@ -22,6 +22,7 @@ import { certsDirOf, FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.
 import { isFree, mustBeFree } from './free_address.ts';
 import { LocalBroker } from './local_broker.ts';
 import { fail, note, print, table } from './terminal/output.ts';
+import { onServiceSignals } from './terminal/signals.ts';
 
 const RESTART_PAUSE_MS = 3_000;
 /** A node that exits within this time counts as a failed start. After two in a row it is not restarted. */
@@ -159,8 +160,7 @@ class LocalCluster {
     const finished = new Promise<void>((resolve) => {
       this.#finish = resolve;
     });
-    process.on('SIGINT', () => this.#stop());
-    process.on('SIGTERM', () => this.#stop());
+    onServiceSignals(() => this.#stop());
     // Report port conflicts here, before anything starts, rather than in the nodes' logs.
     for (const { client, peer } of this.#nodes) {
       await mustBeFree(client);

@@ -12,6 +12,8 @@ const VALUE_FOLLOWS = /^--(?!json)[^=]+$/;
 
 // This must run first, because passwords are visible in `ps` until it does.
 hideArguments();
+// Without a listener this signal opens Node's debugger, through which any local user can run code.
+process.on('SIGUSR1', () => undefined);
 
 const words = process.argv.slice(2);
 const name = words.find((word, i) => !GLOBAL_OPTION.test(word) && !VALUE_FOLLOWS.test(words[i - 1] ?? ''));

@@ -5,7 +5,10 @@ import { HIDDEN, withoutCredentials } from '../settings/hidden_credentials.ts';
 import { hideSecrets } from './hidden_arguments.ts';
 import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';
 
-const SERVER_COMMANDS: readonly string[] = ['serve', 'local'];
+/** Commands that run until they are stopped. `start` is `backup start`. */
+const SERVICE_COMMANDS: readonly string[] = ['serve', 'local', 'start'];
+/** How long a service that has stopped waits for the reader of its output. */
+const OUTPUT_WAIT_MS = 2_000;
 
 /** The value of a mistyped option may be a password. */
 const UNKNOWN_OPTION = /(unknown option '[^=']*=).*'/s;
@@ -60,8 +63,10 @@ Examples:
 
 export async function runProgram(addCommands: AddCommands): Promise<void> {
   const program = createProgram(addCommands);
+  let isService = false;
   program.hook('preAction', (_program, command) => {
-    exitOnBrokenPipe(SERVER_COMMANDS.includes(command.name()));
+    isService = SERVICE_COMMANDS.includes(command.name());
+    exitOnBrokenPipe(isService);
     setRunningCommand(
       command.parent === program ? command.name() : `${command.parent?.name()} ${command.name()}`,
     );
@@ -75,4 +80,5 @@ export async function runProgram(addCommands: AddCommands): Promise<void> {
   } catch (error) {
     fail(error, program.opts<{ json?: boolean }>().json === true);
   }
+  if (isService) setTimeout(() => process.exit(), OUTPUT_WAIT_MS).unref();
 }

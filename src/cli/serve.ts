@@ -13,6 +13,7 @@ import { type Config, isAddress } from '../config.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { isPeerAddress } from '../foundation/address.ts';
 import { decodeTextFile } from '../foundation/text_file.ts';
+import type { Logger } from '../observability/logger.ts';
 import type { Member } from '../raft/types.ts';
 import type { Server, ServerOptions } from '../server.ts';
 import {
@@ -25,6 +26,7 @@ import { NODE_VARIABLES } from './config/variables.ts';
 import { certsDirOf, type GlobalOptions, positiveInteger, resolveCredentials, tlsOf } from './endpoints.ts';
 import type { Tracing } from './start_tracing.ts';
 import { EXIT_FAILED, fail, note, print } from './terminal/output.ts';
+import { onServiceSignals } from './terminal/signals.ts';
 
 const MAX_EXCERPT_LENGTH = 100;
 
@@ -92,9 +94,11 @@ Examples:
 async function serve(options: ServeOptions, command: Command): Promise<void> {
   let server: Server | undefined;
   let tracing: Tracing | undefined;
+  let logger: Logger | undefined;
   stopOnSignals(
     () => server,
     () => tracing,
+    () => logger?.info('SIGHUP: certificate and key files reload when they change; settings need a restart'),
   );
   const globals: GlobalOptions = command.optsWithGlobals();
   const certsDir = certsDirOf(globals);
@@ -110,7 +114,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     import('./heap_growth.ts'),
   ]);
   allowHeapGrowth();
-  const logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });
+  logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });
   if (certsDir !== undefined && config.audit.signKeyFile === undefined)
     logger.warn(`${certsDir} has no audit-key.pem, so this node keeps no signed audit log`, {
       correctWith: `kvorum certs init --dir ${certsDir}`,
@@ -176,7 +180,11 @@ async function loadTracing(variables: NodeJS.ProcessEnv): Promise<Tracing | unde
 }
 
 /** Must be called before startup, because PID 1 in a container ignores signals that have no handler. */
-function stopOnSignals(getServer: () => Server | undefined, tracing: () => Tracing | undefined): void {
+function stopOnSignals(
+  getServer: () => Server | undefined,
+  tracing: () => Tracing | undefined,
+  onHangup: () => void,
+): void {
   let stopping = false;
   const stop = (reason: string): void => {
     const server = getServer();
@@ -196,11 +204,10 @@ function stopOnSignals(getServer: () => Server | undefined, tracing: () => Traci
       },
     );
   };
-  // Ignore Ctrl-C under `kvorum local`. The parent also receives it and coordinates the shutdown.
-  process.on('SIGINT', () => {
-    if (process.send === undefined) stop('SIGINT');
-  });
-  process.on('SIGTERM', () => stop('SIGTERM'));
+  onServiceSignals((signal) => {
+    // Ignore Ctrl-C under `kvorum local`. The parent also receives it and coordinates the shutdown.
+    if (signal !== 'SIGINT' || process.send === undefined) stop(signal);
+  }, onHangup);
   process.on('disconnect', () => stop('disconnect'));
 }
 

@@ -2,6 +2,6 @@
  * Returns pino's exports. Most programs never log through pino, so assembly/entries.js replaces this file
  * with one that requires it on the first call.
  */
-import { destination, pino } from 'pino';
+import { pino } from 'pino';
 
-export const loadPino = (): { pino: typeof pino; destination: typeof destination } => ({ pino, destination });
+export const loadPino = (): { pino: typeof pino } => ({ pino });

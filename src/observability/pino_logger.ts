@@ -5,6 +5,7 @@ import { isError, KvError } from '../errors.ts';
 import { loadPino } from './load_pino.ts';
 import type { LogFields, Logger } from './logger.ts';
 import { redactText, redactValue } from './redaction.ts';
+import { StderrOutput } from './stderr_output.ts';
 import { escapeJson, formatTextLine } from './text_lines.ts';
 
 export interface LogOptions {
@@ -16,6 +17,16 @@ export interface LogOptions {
 
 export interface LogOutput extends DestinationStream {
   readonly isTTY?: boolean | undefined;
+  /** The number of lines that the destination has just lost. The next line reports it. */
+  readonly linesDropped?: number | undefined;
+}
+
+let stderr: StderrOutput | undefined;
+
+/** All loggers share one queue, which keeps their lines whole and in order. */
+function stderrOutput(): LogOutput {
+  stderr ??= new StderrOutput();
+  return stderr;
 }
 
 /** Creates a logger. The fields in `base`, such as the node id, are added to every line. */
@@ -24,15 +35,16 @@ export function pinoLogger(
   base: LogFields,
   { format = 'json', output }: LogOptions = {},
 ): Logger {
-  const isTerminal = output === undefined ? process.stderr.isTTY : output.isTTY === true;
-  const isText = format === 'text' || (format === 'auto' && isTerminal);
   const lines = output ?? stderrOutput();
+  const isTerminal = lines.isTTY === true;
+  const isText = format === 'text' || (format === 'auto' && isTerminal);
   const colours = isTerminal && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb';
   const { pino } = loadPino();
   const logger = pino(
     {
       level,
       base,
+      mixin: () => (lines.linesDropped ? { linesDropped: lines.linesDropped } : {}),
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
     },
@@ -50,21 +62,6 @@ export function pinoLogger(
     },
     error: (message, fields) => {
       if (logger.isLevelEnabled('error')) logger.error(serializeFields(fields), redactText(message));
-    },
-  };
-}
-
-/**
- * Returns a stderr destination that does not wait for its reader, so that a stalled log cannot block the
- * node. Lines written during process exit are flushed synchronously.
- */
-function stderrOutput(): LogOutput {
-  const stream = loadPino().destination(2);
-  return {
-    write(line) {
-      stream.write(line);
-      // Node.js sets `_exiting` before it runs `exit` handlers. Asynchronous writes no longer complete then.
-      if (Reflect.get(process, '_exiting') === true) stream.flushSync();
     },
   };
 }

@@ -102,4 +102,21 @@ test('no line is lost when the process ends at once, nor one that is written whi
   }
 });
 
+test('drops lines beyond its queue, and counts them in the next line, when the reader is slow', () => {
+  const module = new URL('../../src/observability/pino_logger.js', import.meta.url).href;
+  const program = `
+    const { pinoLogger } = await import(${JSON.stringify(module)});
+    const logger = pinoLogger('info', {});
+    for (let line = 0; line < 10_000; line++) logger.info('line', { text: 'x '.repeat(500) });
+    process.once('beforeExit', () => process.on('exit', () => logger.info('last')));`;
+  const args = ['--input-type=module', '-e', program];
+  const { stderr } = spawnSync(process.execPath, args, { maxBuffer: 64 << 20, encoding: 'utf8' });
+  const lines = stderr
+    .trimEnd()
+    .split('\n')
+    .map((line) => JSON.parse(line));
+  assert.ok(lines.length < 5_000, `${lines.length} lines`);
+  assert.is(lines.length - 1 + lines.at(-1).linesDropped, 10_000);
+});
+
 test.run();

@@ -32,6 +32,7 @@ const TIME_AND_RANDOMNESS =
 
 /** Files that implement ports. The real disk is one, so it may use random names for temporary files. */
 const REAL_PORTS = new Set([
+  'src/observability/stderr_output.ts',
   'src/real_ports.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/directory_lock.ts',
@@ -68,6 +69,7 @@ const NOT_SIMULATED = [
   'src/nats/nats_options.ts',
   'src/streams/net_streams.ts',
   'src/observability/pino_logger.ts',
+  'src/observability/stderr_output.ts',
   'src/readers.ts',
   'src/real_ports.ts',
   'src/security/jwt/',

@@ -8,7 +8,7 @@ import { parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts
 import { parseSizeBytes } from '../config/amounts.ts';
 import { endpointsOf, type GlobalOptions, resolveCredentials, tlsOf } from '../endpoints.ts';
 import { EXIT_FAILED, note } from '../terminal/output.ts';
-import { onSignals } from '../terminal/signals.ts';
+import { onServiceSignals } from '../terminal/signals.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
 
 export interface StartFlags extends TargetFlags {
@@ -49,7 +49,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
   const source = new ClusterLogSource(client, targetId);
   const archiver: Archiver = new Made({
     ...{ target, source, ports, snapshotEveryMs, keepMs, logEveryMs, leaseTtlMs, rereadBytesPerDay },
-    logger: pinoLogger('info', { pid: process.pid }),
+    logger: pinoLogger('info', { pid: process.pid }, { format: 'auto' }),
     seal: { compress: flags.compress === true, key, random: ports.random },
     id: Buffer.from(ports.random.bytes(8)).toString('hex'),
     holder: `${hostname()}:${process.pid}`,
@@ -65,7 +65,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
     },
   });
   const stopping = new AbortController();
-  const removeSignalListeners = onSignals(() => {
+  onServiceSignals(() => {
     if (stopping.signal.aborted) process.exit(EXIT_FAILED);
     note('kvorum: archiving what was fetched; a second signal ends at once');
     stopping.abort();
@@ -74,7 +74,6 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
   try {
     await archiver.run(stopping.signal);
   } finally {
-    removeSignalListeners();
     metrics?.close();
     source.close();
   }
