@@ -105,6 +105,8 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
   let fatalError: KvError | undefined;
   const shared =
     options.readers === undefined || options.readers === 0 ? undefined : new SharedReads(options.readers);
+  if (shared !== undefined && process.versions['bun'] !== undefined)
+    throw new KvError('UNSUPPORTED', 'Bun crashes when a reader thread ends: omit `readers`, or use Node.js');
   const node = await KvorumNode.start({
     path,
     config,

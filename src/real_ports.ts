@@ -18,7 +18,11 @@ export function realPorts(): Ports {
  * Returns ports for background work. Their timers are unreferenced, so they do not keep the process alive.
  */
 export function unrefPorts(): Ports {
-  return { ...portsWith((timer) => timer.unref()), background: true };
+  const ports = portsWith((timer) => timer.unref());
+  // The fake timers of test frameworks stop `setImmediate` but not this, so an embedded store works in tests.
+  const afterIo = (run: () => void): void =>
+    void process.getBuiltinModule('node:timers/promises').scheduler.yield().then(run);
+  return { ...ports, timers: { ...ports.timers, afterIo }, background: true };
 }
 
 function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): Ports {

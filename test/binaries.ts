@@ -30,6 +30,8 @@ const PACKAGES = {
  * Maps binaries that Debian lacks to conda-forge packages. micromamba installs each into its own directory.
  */
 const CONDA_PACKAGES = {
+  bun: 'bun',
+  deno: 'deno',
   helm: 'kubernetes-helm',
   kubectl: 'kubernetes-client',
   weed: 'seaweedfs',

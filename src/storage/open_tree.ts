@@ -23,8 +23,9 @@ export async function openTree(
   config: StorageConfig,
 ): Promise<Tree> {
   if (kind === 'tables') {
+    // Bun crashes when a thread that has used shared WebAssembly memory ends.
     const runner =
-      disk instanceof NodeDisk
+      disk instanceof NodeDisk && process.versions['bun'] === undefined
         ? new WorkerRunner({ mergesKeepProcessAlive: ports.background !== true })
         : InlineRunner.timeSliced(disk, ports);
     return TablesTree.open({ disk, path, ports, settings: tablesSettings(config), runner });

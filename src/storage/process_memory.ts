@@ -18,7 +18,9 @@ export function processMemory(): ProcessMemory {
     // Not process.availableMemory(): in a control group it counts the page cache as used.
     // Uses the peak RSS, because reading the current one fails when no file descriptor is free.
     availableBytes() {
-      return Math.min(freemem(), this.limitBytes - process.resourceUsage().maxRSS * 1024);
+      // On macOS and the BSDs, `freemem` omits memory that the system can reclaim, so it is always small.
+      const freeBytes = ['linux', 'win32'].includes(process.platform) ? freemem() : Number.POSITIVE_INFINITY;
+      return Math.min(freeBytes, this.limitBytes - process.resourceUsage().maxRSS * 1024);
     },
   };
 }

@@ -23,6 +23,7 @@ declare namespace WebAssembly {
     readonly buffer: ArrayBufferLike;
     grow(pages: number): number;
   }
+  class RuntimeError extends Error {}
   class Instance {
     constructor(module: Module, imports: Record<string, Record<string, unknown>>);
     readonly exports: Record<string, unknown>;
@@ -301,6 +302,12 @@ export function reportUnusedMemory(bytes: number): void {
     if (!(error instanceof RangeError)) throw error;
   }
 }
+
+/**
+ * Returns true for a WebAssembly trap. Without V8's trap handler, each thread checks addresses against its own
+ * copy of the memory's size, so a valid read traps just after another thread has grown the memory.
+ */
+export const isTrap = (error: unknown): boolean => error instanceof WebAssembly.RuntimeError;
 
 /** Instantiates a build on `memory` and returns its exports. */
 export function instantiateWasm(memory: WasmMemory, build: WasmBuild): WasmExports {

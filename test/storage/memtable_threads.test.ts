@@ -38,6 +38,24 @@ test('instances with slots of their own do not disturb each other', () => {
   assert.is(first.next().done, true);
 });
 
+test('repeats a search when it traps on a stale memory size, but not when it traps again', () => {
+  const memtable = new Memtable({ sizeBytes: 1 << 20, readers: 1 });
+  memtable.put(keyOf(1), encoder.encode('v'), 1, 1, 1, 0, 0, 0n, 0);
+  const memory = MemtableMemory.attach(memtable.sharedMemory, 1);
+  const { wasm } = memory;
+  let staleCalls = 0;
+  const findAt = (keyLength: number, revision: number): number => {
+    if (staleCalls-- > 0) wasm.copyBytes(0, 2 ** 31 - 1024, 8);
+    return wasm.findAt(keyLength, revision);
+  };
+  Reflect.set(memory, 'wasm', { ...wasm, findAt });
+  const reads = new MemtableReads(memory);
+  staleCalls = 1;
+  assert.is(reads.modRevision(reads.findAt(keyOf(1), 1)), 1);
+  staleCalls = 2;
+  assert.throws(() => reads.findAt(keyOf(1), 1), /out of bounds/);
+});
+
 test('reader slots do not count as data: such a memtable takes as much as any', () => {
   const fill = (memtable: Memtable): number => {
     let i = 0;

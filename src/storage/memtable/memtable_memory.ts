@@ -17,6 +17,7 @@ import { ValueCopier } from '../value_copier.ts';
 import {
   createWasmMemory,
   instantiateWasm,
+  isTrap,
   type WasmBuild,
   type WasmExports,
   type WasmMemory,
@@ -71,12 +72,6 @@ const MIN_ALIGNED_COPY_BYTES = 64;
 /** Keeps addresses below 2 GiB, so that they are never negative as signed 32-bit integers. */
 const ADDRESS_LIMIT = 2 ** 31 - 65536;
 const GROWTH_BYTES = 2 ** 30;
-
-/**
- * Maximum polls until this thread sees that another one grew the memory. Normally the next loop iteration
- * sees it.
- */
-const MAX_GROWTH_POLLS = 100_000;
 
 const NO_BYTES = new Uint8Array(0);
 
@@ -144,24 +139,29 @@ export class MemtableMemory {
     this.byteLength = this.buffer.byteLength;
   }
 
-  /**
-   * Extends the views to cover any search result, and returns `found` unchanged.
-   * @throws KvError UNAVAILABLE if the memory's growth does not become visible to this thread.
-   */
+  /** Extends the views to cover any search result, and returns `found` unchanged. */
   ensureViews(found: number): number {
-    if (this.u32[TOP]! > this.byteLength) this.awaitGrowth();
+    if (this.u32[TOP]! > this.byteLength) this.catchUp();
     return found;
   }
 
-  private awaitGrowth(): void {
-    const top = this.u32[TOP]!;
-    for (let poll = 0; poll < MAX_GROWTH_POLLS; poll++) {
-      if (this.memory.buffer.byteLength >= top) {
-        this.refresh();
-        return;
+  /** Searches for the staged key. Repeats a search that trapped, for as long as the memory keeps growing. */
+  findAt(keyLength: number, revision: number): number {
+    for (let trappedAtBytes = 0; ; trappedAtBytes = this.byteLength) {
+      try {
+        return this.ensureViews(this.wasm.findAt(keyLength, revision));
+      } catch (error) {
+        if (!isTrap(error)) throw error;
+        this.catchUp();
+        if (this.byteLength === trappedAtBytes) throw error;
       }
     }
-    throw new KvError('UNAVAILABLE', 'the memory grew in another thread, and this one has not noticed');
+  }
+
+  /** Makes another thread's growth of the memory visible to this thread's instance and views. */
+  private catchUp(): void {
+    this.memory.grow(0);
+    this.refresh();
   }
 
   private refresh(): void {

@@ -52,7 +52,7 @@ export class MemtableReads {
 
   /** Like `find`, but for the newest version at or below `revision`. */
   findAt(key: Uint8Array, revision: number): number {
-    return this.mem.stage(key) ? this.mem.ensureViews(this.mem.wasm.findAt(key.length, revision)) : 0;
+    return this.mem.stage(key) ? this.mem.findAt(key.length, revision) : 0;
   }
 
   /** Returns a zero-copy view of a handle's value. */

@@ -3,6 +3,8 @@
  * other threads.
  */
 
+import { syncBuiltinESMExports } from 'node:module';
+import os from 'node:os';
 import * as assert from 'uvu/assert';
 import { automaticCache, processMemory } from '../../../src/storage/process_memory.ts';
 import { BlockCache, ENTRY_BYTES, frameBytes } from '../../../src/storage/tables/lookup/block_cache.ts';
@@ -231,6 +233,24 @@ test('the automatic cache takes a quarter of the memory, and stops growing while
   const real = processMemory();
   assert.ok(real.availableBytes() > 0 && real.availableBytes() < real.limitBytes);
   assert.is(automaticCache({ ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
+});
+
+test('lets the automatic cache grow on macOS when the system reports little free memory', () => {
+  const { platform } = process;
+  const { freemem } = os;
+  try {
+    os.freemem = () => 30 * MIB;
+    syncBuiltinESMExports();
+    const mayGrow = ['linux', 'darwin'].map((value) => {
+      Object.defineProperty(process, 'platform', { value });
+      return automaticCache(processMemory()).cacheMayGrow();
+    });
+    assert.equal(mayGrow, [false, true]);
+  } finally {
+    Object.defineProperty(process, 'platform', { value: platform });
+    os.freemem = freemem;
+    syncBuiltinESMExports();
+  }
 });
 
 test('cached blocks make way for filters and indexes', () => {

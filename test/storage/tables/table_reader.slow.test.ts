@@ -17,6 +17,7 @@ import * as assert from 'uvu/assert';
 import { realPorts } from '../../../src/real_ports.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
+import { LookupScratch } from '../../../src/storage/tables/lookup/lookup_scratch.ts';
 import { DEFER_TO_MAIN, TableReader } from '../../../src/storage/tables/lookup/table_reader.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import { seeded } from '../../seeded.ts';
@@ -127,6 +128,23 @@ test('blocks that a reader had to read from files are in the cache soon after', 
     assert.ok(reader.cacheHits > 0);
     reader.close();
     tree.shared.removeReader(place);
+  }));
+
+test('leaves a read to the tree when it traps on a stale memory size', () =>
+  withTree({}, async ({ tree, flush }) => {
+    const newest = await flush(300);
+    const reader = new TableReader(tree.shared.addReader());
+    const { lookup } = LookupScratch.prototype;
+    LookupScratch.prototype.lookup = function (_version, keyLength, revision) {
+      return lookup.call(this, 2 ** 31 - 1024, keyLength, revision);
+    };
+    try {
+      assert.is(reader.get(key(1), newest), DEFER_TO_MAIN);
+    } finally {
+      LookupScratch.prototype.lookup = lookup;
+    }
+    assert.equal(reader.get(key(1), newest), await tree.get(key(1), newest));
+    reader.close();
   }));
 
 test('leaves to the tree what is too large, gone, or damaged', () =>

@@ -90,8 +90,8 @@ port.on('message', (message: ToWorker) => {
       touchPages(message.tail);
       break;
     case 'close':
-      port.close();
-      break;
+      // Ends only this thread. Deno lacks `port.close`.
+      process.exit(0);
   }
 });
 

@@ -6,7 +6,7 @@
  * the tree's thread fills the cache, so the reader posts a fill request.
  *
  * The reader defers to the tree's thread if a block exceeds the scratch area, if a table file has been
- * deleted, or if it finds damage, which that thread must report.
+ * deleted, if the memory grows during the lookup, or if it finds damage, which that thread must report.
  *
  * Invariants:
  * - All code inside an epoch is synchronous.
@@ -20,6 +20,7 @@ import type { StoredRecord } from '../../../record.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
 import type { EpochReader } from '../../shared/epochs.ts';
 import type { SharedTreeSlot } from '../../tree.ts';
+import { isTrap } from '../../wasm_module.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN, tablePath } from '../format/format.ts';
 import { INDEX_ENTRY } from '../format/index_section.ts';
@@ -96,6 +97,9 @@ export class TableReader {
       return status === FOUND && this.#ensureViewsCover(scratch.recordEnd)
         ? scratch.record(key)
         : DEFER_TO_MAIN;
+    } catch (error) {
+      if (isTrap(error)) return DEFER_TO_MAIN;
+      throw error;
     } finally {
       this.#epoch.leave();
     }
