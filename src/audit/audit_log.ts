@@ -36,7 +36,7 @@ export interface AuditLogOptions {
   readonly disk: Disk;
   readonly ports: Ports;
   readonly logger: Logger;
-  readonly signer?: HeadSigner | undefined;
+  readonly signer?: Pick<HeadSigner, 'keyName' | 'sign'> | undefined;
 }
 
 /** Call counts since the log was opened, and the current backlog. */

@@ -42,7 +42,7 @@ export interface LogWriterOptions {
   readonly settings: Pick<AuditSettings, 'fileSizeBytes' | 'maxFiles' | 'maxDays' | 'maxTotalBytes'>;
   readonly clock: Clock;
   readonly queue: RecordQueue;
-  readonly signer: HeadSigner | undefined;
+  readonly signer: Pick<HeadSigner, 'keyName' | 'sign'> | undefined;
   /** Called when an old file cannot be removed. The writer retries at the next rotation. */
   readonly onRemoveFailed: (name: string, error: unknown) => void;
   /** Called when another program has removed, renamed, replaced or resized the current file. */

@@ -5,6 +5,7 @@
 
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
+import type { LoginOptions } from '../client/cluster/credentials.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { connect, resolveTransport } from '../connect.ts';
 import { KvError } from '../errors.ts';
@@ -82,13 +83,22 @@ export function timeoutOf(options: GlobalOptions): number | undefined {
 const typedPasswords = new WeakMap<GlobalOptions, string>();
 
 /**
+ * Reads the file again for each login, because a backup or a watch may outlast a password.
+ * @throws KvError CONFIG_INVALID
+ */
+function passwordIn(file: string): () => string {
+  readSecretFile(file);
+  return () => readSecretFile(file);
+}
+
+/**
  * Resolves the user name and password. `--user name:password` works, but is briefly visible to other users of
  * the machine (hidden_arguments.ts).
  * @throws KvError INVALID_ARGUMENT, or CONFIG_INVALID if the password file is unreadable
  */
 export async function resolveCredentials(
   options: GlobalOptions,
-): Promise<{ user?: string; password?: string }> {
+): Promise<Pick<LoginOptions, 'user' | 'password'>> {
   const given = options.user ?? process.env[CLIENT_VARIABLES.user];
   const { passwordFile } = options;
   if (given === undefined) {
@@ -99,11 +109,11 @@ export async function resolveCredentials(
   if (colon !== -1 && passwordFile !== undefined)
     throw new KvError('INVALID_ARGUMENT', '--user holds a password already: leave out --password-file');
   if (colon !== -1) return { user: given.slice(0, colon), password: given.slice(colon + 1) };
-  if (passwordFile !== undefined) return { user: given, password: readSecretFile(passwordFile) };
+  if (passwordFile !== undefined) return { user: given, password: passwordIn(passwordFile) };
   const password = process.env[CLIENT_VARIABLES.password];
   if (password !== undefined) return { user: given, password };
   const file = process.env[CLIENT_VARIABLES.passwordFile];
-  if (file !== undefined && file !== '') return { user: given, password: readSecretFile(file) };
+  if (file !== undefined && file !== '') return { user: given, password: passwordIn(file) };
   // The user's own certificate stands for the password.
   const folder = certsDirOf(options);
   if (folder !== undefined && tlsOf(options)?.certFile === holderFiles(folder, 'client', given).certFile)

@@ -28,7 +28,8 @@ export interface ConnectOptions {
   readonly timeoutMs?: number | undefined;
   /** The user to authenticate as. Requires `password`. */
   readonly user?: string | undefined;
-  readonly password?: string | undefined;
+  /** A function is called for each login, so that the password can change while the store is open. */
+  readonly password?: string | (() => string) | undefined;
   /**
    * A token from a node or an external issuer, used instead of `user` and `password`. A function is called
    * for each new connection and before the connection's token expires.

@@ -1,13 +1,17 @@
 /** Reads a password or token from a file, stripping any byte order mark and one trailing newline. */
-import { readFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { KvError } from '../errors.ts';
 import { decodeTextFile } from './text_file.ts';
+
+/** A pipe can be read only once per process, but callers read their file again for each login. */
+const readOnce = new Map<string, string>();
 
 /** @throws KvError CONFIG_INVALID, which names the file but never quotes its content */
 export function readSecretFile(path: string): string {
   let text: string;
   try {
-    text = decodeTextFile(readFileSync(path));
+    text = readOnce.get(path) ?? decodeTextFile(readFileSync(path));
+    if (/^\/dev\/(stdin$|fd\/)/.test(path) || statSync(path).isFIFO()) readOnce.set(path, text);
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { file: path } });
   }

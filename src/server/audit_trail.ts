@@ -3,16 +3,15 @@
  * has no overhead.
  */
 
-import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { AuditLog } from '../audit/audit_log.ts';
 import { AuditMiddleware } from '../audit/audit_middleware.ts';
 import { jsonText, toAuditText } from '../audit/audit_text.ts';
 import { HeadSigner } from '../audit/head_keys.ts';
 import { withRecordedWatches } from '../audit/recorded_watches.ts';
-import { KvError, messageOf } from '../errors.ts';
+import { messageOf } from '../errors.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
-import { decodeTextFile } from '../foundation/text_file.ts';
+import { readSecretFile } from '../foundation/secret_file.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { Bus } from '../nats/bus.ts';
 import type { MemberReplaced } from '../node/background/member_replacement.ts';
@@ -59,7 +58,7 @@ export async function openAuditTrail(
   { ports, logger, nodeId, clusterId, bus }: AuditTrailOptions,
 ): Promise<AuditTrail> {
   if (settings.directory === undefined) return NO_AUDIT_TRAIL;
-  const signer = loadSigner(settings.signKeyFile);
+  const signer = settings.signKeyFile === undefined ? undefined : signerOf(settings.signKeyFile, logger);
   // Resolve the path now, because the application may change its working directory.
   const directory = resolve(settings.directory);
   const log = await AuditLog.open({ directory, settings, disk: new NodeDisk(), ports, logger, signer });
@@ -102,13 +101,30 @@ export async function openAuditTrail(
   };
 }
 
-function loadSigner(file: string | undefined): HeadSigner | undefined {
-  if (file === undefined) return undefined;
+/** Reads the key again for each signature. `keyName` names the key of the last signature. */
+function signerOf(file: string, logger: Logger): Pick<HeadSigner, 'keyName' | 'sign'> {
+  let signer = loadSigner(file);
+  let lastProblem: string | undefined;
+  return {
+    get keyName() {
+      return signer.keyName;
+    },
+    sign(head) {
+      try {
+        signer = loadSigner(file);
+        lastProblem = undefined;
+      } catch (error) {
+        const why = messageOf(error);
+        if (why !== lastProblem)
+          logger.warn('audit.signKeyFile is unusable: signing with the previous key', { why });
+        lastProblem = why;
+      }
+      return signer.sign(head);
+    },
+  };
+}
+
+function loadSigner(file: string): HeadSigner {
   checkPrivateFile(file);
-  try {
-    return new HeadSigner(decodeTextFile(readFileSync(file)), file);
-  } catch (error) {
-    if (error instanceof KvError) throw error;
-    throw new KvError('CONFIG_INVALID', `audit.signKeyFile can't be read: ${messageOf(error)}`);
-  }
+  return new HeadSigner(readSecretFile(file), file);
 }

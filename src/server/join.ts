@@ -31,9 +31,7 @@ export interface JoinOptions {
   /** The client address (HOST:PORT) of any member. */
   readonly endpoint: string;
   /** TLS options, and credentials for a cluster with authentication enabled. */
-  readonly joinAs:
-    | (Pick<ConnectOptions, 'tls'> & { readonly user?: string; readonly password?: string })
-    | undefined;
+  readonly joinAs: Pick<ConnectOptions, 'tls' | 'user' | 'password'> | undefined;
   /** The new node's addresses. A wildcard host is replaced by the host that the members see. */
   readonly own: MemberAddRequest;
   /** The transports over which this node connects to peers. */

@@ -38,7 +38,7 @@ export interface AdminOptions {
   readonly timeoutMs?: number | undefined;
   /** The user to authenticate as. Requires `password`. */
   readonly user?: string | undefined;
-  readonly password?: string | undefined;
+  readonly password?: string | (() => string) | undefined;
 }
 
 /**

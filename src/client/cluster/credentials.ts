@@ -6,7 +6,7 @@
  * Invariants:
  * - A connection is authenticated before any call is sent on it.
  * - A node with authentication disabled is accepted.
- * - A rejected password is remembered, so calls fail instead of retrying.
+ * - A rejected password is remembered, so calls fail instead of retrying until there is another.
  * - All calls rejected on one connection share a single reauthentication request.
  */
 import { KvError } from '../../errors.ts';
@@ -26,7 +26,7 @@ export interface Reauthentication {
 
 export interface LoginOptions {
   readonly user?: string | undefined;
-  readonly password?: string | undefined;
+  readonly password?: string | (() => string) | undefined;
   /**
    * An alternative to `user` and `password`. A function is called for each new connection and before the
    * connection's token expires.
@@ -54,6 +54,8 @@ export class ClientCredentials {
   readonly #renewals = new WeakMap<TcpConnection, number>();
   readonly #reauthentication = new WeakMap<TcpConnection, Reauthentication>();
   readonly #onReauthenticated: () => void;
+  readonly #password: LoginOptions['password'];
+  #rejectedPassword: string | undefined;
   #token: string | undefined;
 
   /**
@@ -75,6 +77,7 @@ export class ClientCredentials {
   private constructor(options: LoginOptions, timeoutMs: number, clock: Clock, onReauthenticated: () => void) {
     this.#getCredentials = credentialsProvider(options);
     this.#cachesToken = typeof options.token !== 'function';
+    this.#password = options.password;
     this.#timeoutMs = timeoutMs;
     this.#clock = clock;
     this.#onReauthenticated = onReauthenticated;
@@ -97,7 +100,8 @@ export class ClientCredentials {
    * the error is final.
    */
   reauthenticate(error: KvError, connection: TcpConnection): Reauthentication | undefined {
-    if (!AUTH_REQUIRED_CODES.has(error.code) || this.rejection !== undefined) return undefined;
+    if (!AUTH_REQUIRED_CODES.has(error.code)) return undefined;
+    if (this.rejection !== undefined && !this.#hasAnotherPassword()) return undefined;
     const inFlight = this.#reauthentication.get(connection);
     if (inFlight !== undefined) return inFlight;
     const reauthentication: Reauthentication = { connection, state: 'failed', over: Promise.resolve(false) };
@@ -138,7 +142,17 @@ export class ClientCredentials {
       const refusal = new KvError('AUTH_FAILED', error.message);
       // Do not remember the rejection for a token function, which may return a valid token next time.
       if (this.#cachesToken) this.rejection = refusal;
+      if ('password' in credentials) this.#rejectedPassword = credentials.password;
       throw refusal;
+    }
+  }
+
+  #hasAnotherPassword(): boolean {
+    try {
+      return typeof this.#password === 'function' && this.#password() !== this.#rejectedPassword;
+    } catch {
+      // The caller gets the node's error, and its next call asks the function again.
+      return false;
     }
   }
 
@@ -187,24 +201,36 @@ function credentialsProvider({ user, password, token }: LoginOptions): () => Pro
       throw new KvError('INVALID_ARGUMENT', 'token stands in place of user and password');
     if (typeof token !== 'function' && (typeof token !== 'string' || token === ''))
       throw new KvError('INVALID_ARGUMENT', 'token is a string, or a function that gives one');
-    return typeof token === 'string' ? async () => ({ token }) : () => tokenFrom(token);
+    return typeof token === 'string'
+      ? async () => ({ token })
+      : async () => ({ token: await secretFrom(token, 'tokens') });
   }
-  if (typeof user !== 'string' || typeof password !== 'string' || user === '')
+  if (
+    typeof user !== 'string' ||
+    (typeof password !== 'string' && typeof password !== 'function') ||
+    user === ''
+  )
     throw new KvError('INVALID_ARGUMENT', 'user and password belong together, and are strings');
-  return async () => ({ user, password });
+  return async () => ({
+    user,
+    password: typeof password === 'string' ? password : await secretFrom(password, 'passwords'),
+  });
 }
 
 /** @throws KvError UNAVAILABLE, INVALID_ARGUMENT */
-async function tokenFrom(getToken: () => string | Promise<string>): Promise<Credentials> {
-  let token: unknown;
+async function secretFrom(
+  get: () => string | Promise<string>,
+  what: 'tokens' | 'passwords',
+): Promise<string> {
+  let secret: unknown;
   try {
-    token = await getToken();
+    secret = await get();
   } catch (error) {
-    throw new KvError('UNAVAILABLE', 'the function that gives tokens failed', { cause: error });
+    throw new KvError('UNAVAILABLE', `the function that gives ${what} failed`, { cause: error });
   }
-  if (typeof token !== 'string' || token === '')
-    throw new KvError('INVALID_ARGUMENT', 'the function that gives tokens gave none');
-  return { token };
+  if (typeof secret !== 'string' || secret === '')
+    throw new KvError('INVALID_ARGUMENT', `the function that gives ${what} gave none`);
+  return secret;
 }
 
 function isCode(error: unknown, code: string): error is KvError {
