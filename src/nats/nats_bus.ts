@@ -80,7 +80,8 @@ export class NatsBus implements Bus {
   }
 
   get maxPayloadBytes(): number {
-    return (this.#connection?.info?.max_payload ?? DEFAULT_MAX_PAYLOAD_BYTES) - HEADERS_BYTES;
+    const totalBytes = this.#connection?.info?.max_payload ?? DEFAULT_MAX_PAYLOAD_BYTES;
+    return Math.max(totalBytes - HEADERS_BYTES, totalBytes >> 2);
   }
 
   publish(subject: string, data: Uint8Array, { reply, headers }: PublishOptions = {}): void {

@@ -138,7 +138,7 @@ export class Calls {
     const { data, headers, maybeApplied } = response;
     const limitBytes = this.#deps.output.maxPayloadBytes;
     if (data.length > limitBytes) {
-      const message = 'the answer is longer than the NATS server takes';
+      const message = `the answer has ${data.length} bytes, the limit is ${limitBytes}: ask for less, or raise max_payload of the NATS servers`;
       throw new KvError('FRAME_TOO_LARGE', message, { maybeApplied, details: { limitBytes } });
     }
     this.#deps.output.publish(call.reply, data, { headers });

@@ -46,8 +46,11 @@ export class Discovery {
       [verb, `${verb}.${NAME}`, `${verb}.${NAME}.${id}`].map((subject) =>
         bus.subscribe(`$SRV.${subject}`, ({ reply }) => {
           const type = `io.nats.micro.v1.${verb.toLowerCase()}_response`;
-          const text = JSON.stringify({ type, ...instance, ...answer() });
-          if (isInbox(reply)) bus.publish(reply, Buffer.from(text));
+          const body = { type, ...instance, ...answer() };
+          let data = Buffer.from(JSON.stringify(body));
+          if (data.length > bus.maxPayloadBytes)
+            data = Buffer.from(JSON.stringify({ ...body, endpoints: [] }));
+          if (isInbox(reply)) bus.publish(reply, data);
         }),
       ),
     );

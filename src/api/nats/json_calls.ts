@@ -36,6 +36,7 @@ export class JsonCalls {
       limits,
       ports,
       name: 'nats',
+      maxBodyBytes: () => parts.output.maxPayloadBytes,
       counters: new Counters(),
     };
   }

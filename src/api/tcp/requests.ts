@@ -163,7 +163,9 @@ export async function handleAdmin(
       const options = callOptions(reader, false, connection);
       const request = readLogPageRequest(reader);
       reader.expectEnd();
-      const page = await service.archiveLog(request, options);
+      // `maxBytes` does not count the entries' metadata.
+      const maxBytes = Math.min(request.maxBytes, Math.floor(connection.maxFrameBytes / 4));
+      const page = await service.archiveLog({ ...request, maxBytes }, options);
       return (out) => writeLogPage(out, page);
     }
     case OPCODE.STATUS: {

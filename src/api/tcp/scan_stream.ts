@@ -141,7 +141,10 @@ class ScanStream implements DoorStream {
     }
     const sizeBytes = this.output.endStreamFrame(start);
     if (sizeBytes === undefined) {
-      this.end(new KvError('FRAME_TOO_LARGE', 'a page of the scan is longer than the client takes'));
+      // `maxBytes` counts neither the records' metadata nor the record that crosses it.
+      const records = page.records.slice(0, page.records.length >> 1);
+      if (records.length > 0) this.deliver({ ...page, records, more: true });
+      else this.end(new KvError('FRAME_TOO_LARGE', 'an entry of the scan is longer than the client takes'));
       return;
     }
     if (this.singlePage) {

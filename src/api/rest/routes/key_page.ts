@@ -6,7 +6,7 @@
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { compareKeys, keyAfter } from '../../../record.ts';
-import type { CallOptions, Service } from '../../../service/service.ts';
+import type { CallOptions } from '../../../service/service.ts';
 import { component, Entry, flag, revision } from '../routing/components.ts';
 import { entryJson } from '../routing/entry_json.ts';
 import {
@@ -17,7 +17,7 @@ import {
   readOptionsOf,
   wholeNumber,
 } from '../routing/parameters.ts';
-import type { ParsedParams } from '../routing/route.ts';
+import type { ParsedParams, RouteDependencies } from '../routing/route.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
@@ -40,11 +40,12 @@ export const Page = component(
   }),
 );
 
+/** Returns a `Page` as JSON. It fits the door's limit unless a single entry is too long. */
 export async function readPage(
-  service: Service,
+  { service, maxBodyBytes }: RouteDependencies,
   query: ParsedParams<typeof PAGE_QUERY>,
   options: CallOptions,
-): Promise<z.input<typeof Page>> {
+): Promise<string> {
   const { reverse = false, keysOnly = false, cursor } = query;
   const limit = Math.min(query.limit || PAGE_RECORDS, PAGE_RECORDS);
   const from = cursor === undefined ? undefined : parseCursor(cursor);
@@ -55,14 +56,21 @@ export async function readPage(
     );
   const range = remainingRange(rangeOf(query), from?.key, reverse);
   const read = from === undefined ? readOptionsOf(query) : pinned(from.revision);
+  const limitBytes = maxBodyBytes?.();
   const page = await service.scan(
-    { ...range, ...read, reverse, keysOnly, limit, maxBytes: PAGE_BYTES },
+    { ...range, ...read, reverse, keysOnly, limit, maxBytes: Math.min(PAGE_BYTES, limitBytes ?? PAGE_BYTES) },
     options,
   );
-  const last = page.records.at(-1);
   const entries = page.records.map((record) => entryJson(record, keysOnly));
-  if (!page.more || last === undefined) return { revision: page.revision, entries };
-  return { revision: page.revision, entries, cursor: `${page.revision}.${base64Of(last.key)}` };
+  for (let more = page.more; ; more = true) {
+    const last = page.records[entries.length - 1];
+    const next = more && last !== undefined ? { cursor: `${page.revision}.${base64Of(last.key)}` } : {};
+    const json = JSON.stringify({ revision: page.revision, entries, ...next } satisfies z.input<typeof Page>);
+    const fraction = limitBytes === undefined ? 1 : limitBytes / Buffer.byteLength(json);
+    if (fraction >= 1 || entries.length <= 1) return json;
+    // Drop at least a tenth, so that few rounds are needed when the large entries come first.
+    entries.length = Math.max(1, Math.floor(entries.length * Math.min(fraction, 0.9)));
+  }
 }
 
 const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url');

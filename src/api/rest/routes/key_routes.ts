@@ -93,8 +93,8 @@ export const KEY_ROUTES: readonly Route[] = [
       if (key !== undefined) return readKey(call, key, call);
       if (call.headers['if-match'] !== undefined)
         throw new KvError('INVALID_ARGUMENT', 'a list of keys takes no if-match header');
-      const page = await readPage(call.door.service, call.query, call.options);
-      call.answer.send(200, JSON_TYPE, JSON.stringify(page));
+      const page = await readPage(call.door, call.query, call.options);
+      call.answer.send(200, JSON_TYPE, page);
     },
   }),
   readRoute('HEAD', IN_QUERY),

@@ -41,6 +41,8 @@ export interface RouteDependencies {
   readonly counters: Counters;
   /** The door name that calls are attributed to. Default: rest. */
   readonly name?: DoorName | undefined;
+  /** The longest body that the door can send, if it has a limit. */
+  readonly maxBodyBytes?: (() => number) | undefined;
 }
 
 /** A routed request whose parameters are not yet validated. */
