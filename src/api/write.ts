@@ -1,14 +1,17 @@
 /**
  * Submits writes for doors that build their own commands.
  *
- * Invariant: a command with a reused write id gets the first command's result. A result of the wrong type is
- * never returned.
+ * Invariant: a retry gets the first command's result, and another command with the same write id is rejected.
+ * Until an upgrade is finished the node drops the fingerprint, and only the result's type shows the reuse.
  */
+import { createHash } from 'node:crypto';
 import { KvError } from '../errors.ts';
 import type { Command, CommandResult, FailedResult, WriteId } from '../kv/model/command.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
+
+const FINGERPRINT_BYTES = 6;
 
 type Result<T> = Extract<CommandResult, { readonly type: T }>;
 
@@ -19,12 +22,21 @@ export async function write<T extends CommandResult['type']>(
   expectedType: T,
   options: CallOptions,
 ): Promise<Result<T>> {
-  const result = await service.write(encodeCommand(command), options);
+  const result = await service.write(encodeCommand(withFingerprint(command)), options);
   return expectResult(result, expectedType, 'id' in command ? command.id : NO_WRITE_ID);
 }
 
+/** Retries span releases, so the command that a door builds for a request must not change. */
+function withFingerprint(command: Command): Command {
+  if (!('id' in command) || command.id.session === 0) return command;
+  const hash = createHash('sha256')
+    .update(encodeCommand({ ...command, id: NO_WRITE_ID }))
+    .digest();
+  return { ...command, id: { ...command.id, fingerprint: hash.readUIntBE(0, FINGERPRINT_BYTES) || 1 } };
+}
+
 /** @throws KvError if the store rejected the write */
-export function expectResult<T extends CommandResult['type']>(
+function expectResult<T extends CommandResult['type']>(
   result: CommandResult,
   expectedType: T,
   id: WriteId,

@@ -7,6 +7,7 @@
  *
  * Invariants:
  * - A sequence is applied at most once.
+ * - A result is never returned to a write with another fingerprint, if both writes have one.
  * - A write that cannot be deduplicated (below `acknowledgedBelow`, or in an unknown session) is rejected.
  * - The state depends only on the commands, so it is equal on all nodes.
  * - Sessions, results per session and cached bytes are bounded.
@@ -20,7 +21,13 @@ export interface SessionState {
   readonly acknowledgedBelow: number;
   readonly lastActiveMs: number;
   /** Sorted by ascending sequence. */
-  readonly results: readonly { readonly sequence: number; readonly result: CommandResult }[];
+  readonly results: readonly SessionResultState[];
+}
+
+export interface SessionResultState {
+  readonly sequence: number;
+  readonly result: CommandResult;
+  readonly fingerprint?: number;
 }
 
 /**
@@ -30,6 +37,8 @@ export interface SessionState {
 export const MAX_CACHED_RESULT_BYTES = 512 * 1024;
 /** Maximum size of cached results across all sessions. */
 export const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
+
+const KEY_REUSED = 'the Idempotency-Key of this write was used for another one; use the next sequence';
 
 const INITIAL_SLOTS = 16;
 const PACKED_PUT = -1;
@@ -69,6 +78,8 @@ interface Session {
   revisions: Float64Array;
   /** Each slot's result. Undefined for a plain put, which needs only its entry in `revisions`. */
   others: (CachedResult | undefined)[];
+  /** Fingerprints by sequence. Undefined until a write brings one. */
+  fingerprints: Map<number, number> | undefined;
 }
 
 export class SessionTable {
@@ -131,8 +142,10 @@ export class SessionTable {
       return failed('OVERLOADED', `more than ${MAX_SESSION_RESULTS} unacknowledged writes`, revision);
     }
     const slot = sequence & (session.sequences.length - 1);
-    if (session.sequences[slot] === sequence) return resultIn(session, slot);
-    return undefined;
+    if (session.sequences[slot] !== sequence) return undefined;
+    const first = session.fingerprints?.get(sequence);
+    const isReused = first !== undefined && id.fingerprint !== undefined && id.fingerprint !== first;
+    return isReused ? failed('INVALID_ARGUMENT', KEY_REUSED, revision) : resultIn(session, slot);
   }
 
   /**
@@ -145,6 +158,10 @@ export class SessionTable {
     const slot = id.sequence & (session.sequences.length - 1);
     session.sequences[slot] = id.sequence;
     session.revisions[slot] = result.revision;
+    if (id.fingerprint !== undefined) {
+      session.fingerprints ??= new Map();
+      session.fingerprints.set(id.sequence, id.fingerprint);
+    }
     if (result.type === 'put' && result.previous === undefined) session.others[slot] = undefined;
     else session.others[slot] = this.cacheResult(result);
   }
@@ -152,10 +169,13 @@ export class SessionTable {
   capture(): SessionState[] {
     const states: SessionState[] = [];
     for (const session of this.sessions.values()) {
-      const results: { sequence: number; result: CommandResult }[] = [];
+      const results: SessionResultState[] = [];
       for (let slot = 0; slot < session.sequences.length; slot++) {
         const sequence = integerAt(session.sequences, slot);
-        if (sequence !== 0) results.push({ sequence, result: resultIn(session, slot) });
+        if (sequence === 0) continue;
+        const fingerprint = session.fingerprints?.get(sequence);
+        const result = resultIn(session, slot);
+        results.push(fingerprint === undefined ? { sequence, result } : { sequence, result, fingerprint });
       }
       results.sort((a, b) => a.sequence - b.sequence);
       const { id, acknowledgedBelow, lastActiveMs } = session;
@@ -173,8 +193,11 @@ export class SessionTable {
       const session = newSession(state.id, state.acknowledgedBelow, state.lastActiveMs);
       this.sessions.set(state.id, session);
       this.current = session;
-      for (const { sequence, result } of state.results) {
-        this.record({ session: state.id, sequence, acknowledgedBelow: state.acknowledgedBelow }, result);
+      for (const { sequence, result, fingerprint } of state.results) {
+        this.record(
+          { session: state.id, sequence, acknowledgedBelow: state.acknowledgedBelow, fingerprint },
+          result,
+        );
       }
     }
     this.current = undefined;
@@ -196,6 +219,7 @@ export class SessionTable {
     const steps = Math.min(below - session.acknowledgedBelow, slots);
     for (let step = 0; step < steps; step++) {
       const slot = (first + step) & mask;
+      session.fingerprints?.delete(session.sequences[slot] as number);
       session.sequences[slot] = 0;
       const other = session.others[slot];
       if (other !== undefined) {
@@ -226,6 +250,7 @@ function newSession(id: number, acknowledgedBelow: number, lastActiveMs: number)
     sequences: new Float64Array(INITIAL_SLOTS),
     revisions: new Float64Array(INITIAL_SLOTS),
     others: new Array<CachedResult | undefined>(INITIAL_SLOTS).fill(undefined),
+    fingerprints: undefined,
   };
 }
 

@@ -39,6 +39,7 @@ const AUTH_SECTION = 2;
 const ALARMS_SECTION = 3;
 const QUOTAS_SECTION = 4;
 const TIMES_SECTION = 5;
+const FINGERPRINTS_SECTION = 6;
 
 /** A separately encoded part of the state, such as leases or quotas. */
 interface Section {
@@ -53,6 +54,7 @@ const SECTIONS: readonly Section[] = [
   { tag: ALARMS_SECTION, encode: ({ alarms }) => encodeAlarmsSection(alarms) },
   { tag: QUOTAS_SECTION, encode: ({ quotas }) => encodeQuotasSection(quotas) },
   { tag: TIMES_SECTION, encode: ({ times }) => encodeTimesSection(times) },
+  { tag: FINGERPRINTS_SECTION, encode: encodeFingerprints },
 ];
 const NO_SECTIONS: ReadonlyMap<number, Uint8Array> = new Map();
 
@@ -131,18 +133,44 @@ export function decodeState(bytes: Uint8Array): KvState {
   const alarms = sections.get(ALARMS_SECTION);
   const quotas = sections.get(QUOTAS_SECTION);
   const times = sections.get(TIMES_SECTION);
+  const fingerprints = sections.get(FINGERPRINTS_SECTION);
   return {
     revision,
     compactRevision,
     timeMs,
     lastSessionId,
-    sessions,
+    sessions: fingerprints === undefined ? sessions : withFingerprints(sessions, fingerprints),
     leases: decodeLeases(sections.get(LEASES_SECTION)),
     auth: auth === undefined ? undefined : decodeAuthState(auth),
     ...(alarms !== undefined && { alarms: decodeAlarmsSection(alarms) }),
     ...(quotas !== undefined && { quotas: decodeQuotasSection(quotas, compactRevision, revision) }),
     ...(times !== undefined && { times: decodeTimesSection(times, revision, timeMs) }),
   };
+}
+
+/** One varint for each result of each session, 0 for a result without a fingerprint. */
+function encodeFingerprints({ sessions }: KvState): Uint8Array {
+  const writer = new ByteWriter();
+  if (hasFingerprints(sessions))
+    for (const { results } of sessions) for (const { fingerprint = 0 } of results) writer.varint(fingerprint);
+  return writer.finish();
+}
+
+const hasFingerprints = (sessions: readonly SessionState[]): boolean =>
+  sessions.some(({ results }) => results.some(({ fingerprint }) => fingerprint !== undefined));
+
+function withFingerprints(sessions: readonly SessionState[], body: Uint8Array): SessionState[] {
+  const reader = new ByteReader(body);
+  const completed = sessions.map((session) => ({
+    ...session,
+    results: session.results.map((cached) => {
+      const fingerprint = reader.varint();
+      return fingerprint === 0 ? cached : { ...cached, fingerprint };
+    }),
+  }));
+  reader.expectEnd();
+  if (!hasFingerprints(completed)) throw malformed('a section of fingerprints without one');
+  return completed;
 }
 
 function decodeSession(reader: ByteReader): SessionState {

@@ -55,7 +55,7 @@ test('history is dropped up to a revision, and no read shows what is gone', asyn
 
 test('an upgrade is looked at and finished', async () => {
   const before = await run(0, 'upgrade', 'status');
-  assert.match(before.stdout, /^node +peers +release +knows *\n1 +\S+ +\d+\.\d+\.\d+ +1/);
+  assert.match(before.stdout, /^node +peers +release +knows *\n1 +\S+ +\d+\.\d+\.\d+ +2/);
   assert.match(before.stdout, 'level in force: 0');
   assert.is(before.stderr, 'nothing to wait for\n', 'a new cluster finishes by itself');
   const finished = JSON.parse((await run(0, 'upgrade', 'finish', '--json')).stdout);

@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import type { KvorumNode } from '../../src/node/node.ts';
-import { FEATURES } from '../../src/node/upgrade/features.ts';
+import { FEATURES, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { INTERNAL_IDENTITY } from '../../src/security/identity.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
@@ -55,7 +55,7 @@ test('a new cluster uses what is new at once, and writes nothing before', () =>
     assert.is((await node.features.status()).waitingFor, '');
     await grant(node);
     const { level, knownLevel, heldBack, members } = await node.features.status();
-    assert.equal([level, heldBack], [knownLevel, []]);
+    assert.equal([level, knownLevel, heldBack], [FEATURES.actionRights.since, SUPPORTED_LEVEL, []]);
     assert.equal(
       members.map(({ id, release }) => [id, release]),
       [1, 2, 3].map((id) => [id, 'test']),
@@ -86,9 +86,12 @@ test('an upgraded cluster waits for its finish, and a member of an earlier relea
     assert.equal([status.level, status.heldBack.length], [0, Object.keys(FEATURES).length]);
     assert.match(status.waitingFor, 'run "kvorum upgrade finish"');
 
-    assert.is(await node.features.finish(), 1);
+    assert.is(await node.features.finish(), SUPPORTED_LEVEL);
     assert.is(await codeOf(() => grant(node)), 'fine');
-    await until(async () => (await old.node.features.status()).level === 1, 'the level at every member');
+    await until(
+      async () => (await old.node.features.status()).level === SUPPORTED_LEVEL,
+      'the level at every member',
+    );
   }));
 
 test('after the finish a member of an earlier release is kept out until it is upgraded', async () => {

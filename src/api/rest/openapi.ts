@@ -82,7 +82,7 @@ const KEY_PARAMETER = {
   name: IDEMPOTENCY_HEADER,
   in: 'header',
   description:
-    '`SESSION.SEQUENCE`: a repeated request with it gets its first answer, and is not applied again.',
+    '`SESSION.SEQUENCE`: a repeated request with it gets its first answer, and is not applied again; another request gets 400.',
   schema: { type: 'string' },
   example: '12.1',
 };

@@ -25,6 +25,7 @@ export function addUpgradeCommands(program: Command): void {
     .description('use what is new; earlier releases cannot take part from then on')
     .action(() =>
       withAdmin(globals(), async (admin) => {
+        assertSameLevels(await fetchUpgradeStatus(admin));
         try {
           printUpgradeStatus(await admin.finishUpgrade(), globals());
         } catch (error) {
@@ -37,6 +38,15 @@ export function addUpgradeCommands(program: Command): void {
       }),
     );
   upgrade.addHelpText('after', '\nExamples:\n  kvorum upgrade status\n  kvorum upgrade finish');
+}
+
+/** A member of the earlier release may take the call. It would finish at its own level and report success. */
+function assertSameLevels({ members }: UpgradeStatus): void {
+  const newest = Math.max(...members.map(({ level }) => level));
+  const older = members.filter(({ level, release }) => release !== '' && level < newest);
+  if (older.length === 0) return;
+  const names = older.map(({ id, release }) => `node ${id} runs ${release}`).join(', ');
+  throw new KvError('UNSUPPORTED', `the upgrade cannot be finished: ${names}: upgrade it first`);
 }
 
 /**

@@ -24,6 +24,11 @@ export interface WriteId {
    * The client has the responses to all writes below this sequence, so their cached results can be dropped.
    */
   readonly acknowledgedBelow: number;
+  /**
+   * A hash of the command, from 1. With it, a write that reuses the sequence of a different one is rejected.
+   * Only for clients that number their writes by hand.
+   */
+  readonly fingerprint?: number | undefined;
 }
 
 export interface PutOp {

@@ -23,6 +23,7 @@ import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
 import { checkReadable } from '../replication/preflight_reads.ts';
 import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
+import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { Waiters } from '../waiters.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_writes.ts';
@@ -40,6 +41,7 @@ export interface CommandSubmitterOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly gate: AuthGate;
+  readonly features: Pick<FeatureGate, 'allows'>;
   /** Resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
   readonly isSingleNode: () => boolean;
@@ -76,10 +78,25 @@ export class CommandSubmitter {
     try {
       const submission = this.#submission(bytes, decoded, false, call);
       checkClientCommand(submission.decoded, this.#options.config.limits, bytes.length);
+      const command = submission.decoded;
+      if ('id' in command && command.id.fingerprint !== undefined)
+        return this.#submitFingerprinted(submission, command);
       return Promise.resolve(this.#authorize(submission, call?.identity));
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** Drops the fingerprint while a member may run a release that cannot decode it. */
+  async #submitFingerprinted(
+    submission: Submission,
+    command: Extract<Command, { id: unknown }>,
+  ): Promise<CommandResult> {
+    const identity = submission.call?.identity;
+    if (await this.#options.features.allows('writeFingerprints'))
+      return this.#authorize(submission, identity);
+    const decoded = { ...command, id: { ...command.id, fingerprint: undefined } };
+    return this.#authorize({ ...submission, decoded, bytes: encodeCommand(decoded) }, identity);
   }
 
   /**

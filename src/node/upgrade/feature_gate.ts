@@ -30,6 +30,9 @@ import { type MemberRelease, MemberReleases, type ReleaseInfo } from './member_r
 
 const FINISH_HINT = 'run "kvorum upgrade finish"';
 
+/** How long `allows` keeps a refusal, so that calls do not each query all members. */
+const REFUSAL_MS = 10_000;
+
 const levelSchema = z.number().int().min(0);
 /**
  * Without `raise`, the peer only queries this node's release. `firstUse` describes the feature that triggers
@@ -73,6 +76,7 @@ export class FeatureGate {
   /** The highest active feature level that this node has seen. */
   #level = 0;
   #lastRaise: Promise<unknown> = Promise.resolve();
+  #refusedUntilMs = 0;
   /** Peers whose release has been queried since they connected. */
   readonly #queriedPeers = new Set<NodeId>();
 
@@ -92,6 +96,29 @@ export class FeatureGate {
     if (this.#level >= since || (await this.#activeLevel()) >= since) return;
     if (isStored) await this.#raiseOnLeader(since, what);
     else checkMemberLevels(await this.#releases.queryAll(), since, what, false);
+  }
+
+  /**
+   * Like `require`, for a feature that improves a call that earlier releases have too. Such a call must not
+   * fail, and must not end an upgraded node's way back, so it finishes the upgrade only of a new cluster.
+   * @throws KvError NO_LEADER, NOT_LEADER
+   */
+  async allows(feature: Feature): Promise<boolean> {
+    const { own, clock, logger } = this.#options;
+    const { since, what } = featureSpec(feature);
+    if (this.#level >= since || (await this.#activeLevel()) >= since) return true;
+    if (clock.monotonicMs() < this.#refusedUntilMs) return false;
+    let reason = FINISH_HINT;
+    try {
+      if (own.firstLevel >= since) return await this.require(feature).then(() => true);
+    } catch (error) {
+      if (!(error instanceof KvError) || error.code === 'NO_LEADER' || error.code === 'NOT_LEADER')
+        throw error;
+      reason = error.message;
+    }
+    if (this.#refusedUntilMs === 0) logger.warn(`${what} is off: ${reason}`);
+    this.#refusedUntilMs = clock.monotonicMs() + REFUSAL_MS;
+    return false;
   }
 
   /**

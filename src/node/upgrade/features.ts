@@ -8,7 +8,7 @@
  */
 
 /** The highest feature level that this release supports. */
-export const SUPPORTED_LEVEL = 1;
+export const SUPPORTED_LEVEL = 2;
 
 interface FeatureSpec {
   /** The first level that supports the feature. */
@@ -30,6 +30,7 @@ export const FEATURES = {
     what: 'a member that others reach over NATS, or at several addresses',
     isStored: true,
   },
+  writeFingerprints: { since: 2, what: 'the check of an Idempotency-Key for reuse', isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
 
 export type Feature = keyof typeof FEATURES;

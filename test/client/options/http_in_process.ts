@@ -14,7 +14,7 @@ export interface Sent {
 /** Resolves with the body, which grows if it is a stream. Rejects with a KvError for a status from 400 on. */
 export type Send = (method: string, url: string, sent?: Sent) => Promise<{ readonly text: string }>;
 
-export function httpOf({ service, limits }: World) {
+export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
   const ports = realPorts();
   const onError = (error: unknown): never => {
     throw error;

@@ -6,10 +6,9 @@ import { KvError } from '../../../errors.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../../record.ts';
-import { encodePut } from '../../../wire/commands/command_codec.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
-import { expectResult, keyReused, write } from '../../write.ts';
+import { keyReused, write } from '../../write.ts';
 import { prefersJson } from '../routing/accept.ts';
 import { Entry, WriteResponse } from '../routing/components.ts';
 import {
@@ -184,25 +183,21 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
       async handle(call) {
         const { door, request, options, id, query, headers } = call;
         const { ttl: ttlMs = 0, lease } = query;
-        const key = requireKey(call);
-        const stored = storedKey(key);
-        const condition = conditionOf(stored, headers);
-        if (condition === undefined && lease === undefined) {
-          const { session, sequence, acknowledgedBelow } = id;
-          const command = encodePut(key, request.body, ttlMs, session, sequence, acknowledgedBelow);
-          const { revision } = expectResult(await door.service.write(command, options), 'put', id);
-          return { revision };
-        }
-        const { revision } = await writeIf(call, condition, {
+        const key = storedKey(requireKey(call));
+        const condition = conditionOf(key, headers);
+        const operation = {
           type: 'put',
-          key: stored,
+          key,
           value: request.body,
           ttlMs,
           lease: lease ?? 0n,
           prevKv: false,
           ignoreValue: false,
           ignoreLease: false,
-        });
+        } as const;
+        const { revision } = await (condition === undefined && lease === undefined
+          ? write(door.service, { type: 'write', id, operation }, 'put', options)
+          : writeIf(call, condition, operation));
         return { revision };
       },
     }),
