@@ -23,6 +23,7 @@ import { initialMemberIdentity, singleNodeIdentity } from './node/directory/foun
 import type { Identity } from './node/directory/identity.ts';
 import { joinedConfiguration, startAutoPromotion } from './node/directory/joining.ts';
 import { KvorumNode } from './node/node.ts';
+import { BoundedWarnings } from './observability/bounded_warnings.ts';
 import type { Logger } from './observability/logger.ts';
 import { processWarnings } from './observability/process_warnings.ts';
 import { withTimerBoundary } from './observability/timer_boundary.ts';
@@ -53,6 +54,7 @@ import { FailedLogins } from './service/limits/failed_logins.ts';
 import { QuotaRateLimiter } from './service/limits/quota_rate_limiter.ts';
 import { type Middleware, withMiddleware } from './service/pipeline.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
+import { maxCommandItems } from './wire/bytes/request_size.ts';
 import type { MemberAddRequest } from './wire/messages/messages.ts';
 
 export interface ServerOptions {
@@ -218,7 +220,11 @@ async function startNodeAndDoors(
   });
   await ownAddresses.start();
   const metrics = serverMetrics({ node, guards, ports, logger: options.logger });
-  const rates = new QuotaRateLimiter(() => node.service.quotas.inForce(), ports.clock);
+  const rates = new QuotaRateLimiter(
+    () => node.service.quotas.inForce(),
+    ports.clock,
+    node.service.mayAccess,
+  );
   const stopNode = async (error: unknown): Promise<never> => {
     ownAddresses.stop();
     metrics.close();
@@ -235,9 +241,12 @@ async function startNodeAndDoors(
   audit.addMetrics(metrics.registry);
   const counters = [metrics.calls, activity, ...observers];
   const middlewareChain = [...counters, ...audit.middleware, ...(options.middleware ?? []), ...limits];
-  const service = activity.wrapService(
-    audit.wrapService(logins.wrapService(withMiddleware(node.service, clock, middlewareChain), clock)),
-  );
+  const warnings = new BoundedWarnings(logger, clock);
+  const pipeline = withMiddleware(node.service, clock, middlewareChain, {
+    maxItems: maxCommandItems(config.limits),
+    onError: (error) => warnings.warn('middleware failed after a call', { error }),
+  });
+  const service = activity.wrapService(audit.wrapService(logins.wrapService(pipeline, clock)));
   const traces = tracer !== undefined;
   const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };
   const doors = await openDoors(options, base, parts).catch(async (error) => {

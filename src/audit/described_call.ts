@@ -28,6 +28,7 @@ export type AuditLevel = 'always' | 'read' | 'counted' | 'refusal';
 const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
   Object.entries({
     'auth.identify': 'refusal',
+    'auth.admit': 'refusal',
     status: 'refusal',
     'leases.keepAlive': 'counted',
     get: 'read',
@@ -56,6 +57,7 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
 const AUDIT_NAMES: Readonly<Record<string, string>> = {
   'auth.authenticate': 'login',
   'auth.identify': 'token',
+  'auth.admit': 'largeRequest',
   'auth.renew': 'tokenRenew',
   'auth.status': 'authStatus',
   'auth.user': 'userShow',

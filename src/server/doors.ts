@@ -7,6 +7,7 @@ import type { HttpHandler } from '../api/http/exchange.ts';
 import { http1Server } from '../api/http/http1.ts';
 import { startNatsDoor } from '../api/nats/door.ts';
 import type { NodeLifecycle } from '../api/probes/node_lifecycle.ts';
+import { RequestBudget } from '../api/request_budget.ts';
 import { ResponseBudget } from '../api/response_budget.ts';
 import { restDoor } from '../api/rest/rest_door.ts';
 import { sharePort } from '../api/shared_port.ts';
@@ -64,6 +65,8 @@ export async function openDoors(
   const { bounds } = tls;
   const traffic = new ClientTraffic();
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
+  // The writes that wait for the log, and beside them one request of the greatest size: JSON may double it.
+  const requests = new RequestBudget(config.node.maxPendingBytes + 2 * config.server.maxFrameBytes);
   const etcd = new EtcdDoor({
     service,
     config: config.server,
@@ -73,6 +76,7 @@ export async function openDoors(
     addresses: counts,
     bounds,
     answers,
+    requests,
     listen: traffic.wrapListen('http', tls.listen),
     strict: options.strict,
     life: lifecycle,
@@ -84,7 +88,7 @@ export async function openDoors(
         onError: (error, requestId) => log('a request failed', { error, requestId }),
       }),
   });
-  addClientMetrics(metrics, { traffic, responseBudget: answers, bounds });
+  addClientMetrics(metrics, { traffic, responseBudget: answers, requests, bounds });
   addGrpcMetrics(metrics, etcd.counts);
   const protocol = {
     service,
@@ -94,6 +98,7 @@ export async function openDoors(
     addresses: counts,
     bounds,
     answers,
+    requests,
     traces,
   };
   const doors: { close(): Promise<void> }[] = [etcd];

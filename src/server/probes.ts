@@ -6,11 +6,12 @@
  * authentication, because a kubelet has no client certificate.
  */
 
-import type { HttpHandler, HttpRequest, HttpResponse } from '../api/http/exchange.ts';
+import type { HttpHandler, HttpResponse, IncomingRequest } from '../api/http/exchange.ts';
 import { http1Server } from '../api/http/http1.ts';
 import { NodeLifecycle } from '../api/probes/node_lifecycle.ts';
 import { probePage } from '../api/probes/probe_pages.ts';
 import { PROBED_KEY } from '../api/probes/read_check.ts';
+import { RequestBudget } from '../api/request_budget.ts';
 import { RequestIds } from '../api/request_contexts.ts';
 import { ResponseBudget } from '../api/response_budget.ts';
 import { KvError } from '../errors.ts';
@@ -134,7 +135,7 @@ async function transferLeadership({ service }: KvorumNode, logger: Logger): Prom
 function respond(
   lifecycle: NodeLifecycle,
   pages: HttpHandler | undefined,
-  request: HttpRequest,
+  request: IncomingRequest,
   response: HttpResponse,
 ): void {
   const { method, path, query } = request;
@@ -157,6 +158,7 @@ async function openPort(
   const http = http1Server({
     handler,
     maxBodyBytes: MAX_BODY_BYTES,
+    budget: new RequestBudget(0),
     responseBudget: answers,
     ids,
     timers: ports.timers,

@@ -41,6 +41,8 @@ export const CALL_PERMISSIONS = {
   'auth.identify': 'nothing',
   'auth.renew': 'nothing',
   'auth.identifyCertificate': 'nothing',
+  'auth.isEnforced': 'nothing',
+  'auth.admit': 'user',
   'auth.status': 'nothing',
   // Some changes also require the root role (node/calls/auth/escalation.ts).
   'auth.change': 'users',

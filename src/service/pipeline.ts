@@ -11,6 +11,7 @@
  * - A call rejected by middleware does not reach the service.
  * - Without middleware, the service is returned unwrapped and has no overhead.
  */
+import { asError } from '../errors.ts';
 import type { Command } from '../kv/model/command.ts';
 import type { Span } from '../observability/tracing/tracer.ts';
 import type { Clock } from '../ports.ts';
@@ -50,11 +51,18 @@ export interface Middleware {
   /** Runs before the call. Throw a `KvError` to reject the call. */
   begin?(call: ServiceCall): void;
   /**
-   * Runs after the call and must not throw. On success, `error` is undefined and `answer` is the result,
-   * valid only during this event loop turn. A write rejected by the state machine has a `FailedResult` as its
-   * `answer`.
+   * Runs after the call. What it throws is logged. On success, `error` is undefined and `answer` is the
+   * result, valid only during this event loop turn. A write rejected by the state machine has a
+   * `FailedResult` as its `answer`.
    */
   end?(call: ServiceCall, tookMs: number, error: unknown, answer: unknown): void;
+}
+
+export interface PipelineOptions {
+  /** The result of `maxCommandItems` for this node's limits. */
+  readonly maxItems?: number;
+  /** Receives what an `end` hook throws. Default: a process warning. */
+  readonly onError?: ((error: unknown) => void) | undefined;
 }
 
 type CallOptionsOf<Args extends readonly unknown[]> = (...args: Args) => CallOptions | undefined;
@@ -66,12 +74,17 @@ const thirdArg = (_: unknown, __: unknown, options?: CallOptions): CallOptions |
 
 /**
  * Wraps each service method in the middleware, the first being outermost. Cheap lookups that doors make for
- * their own use bypass it: `knownMembers`, `summary`, `lineage`, `quotas.inForce` and
- * `auth.identifyCertificate`.
+ * their own use bypass it: `knownMembers`, `summary`, `lineage`, `quotas.inForce`, `auth.isEnforced`
+ * and `auth.identifyCertificate`.
  */
-export function withMiddleware(service: Service, clock: Clock, middleware: readonly Middleware[]): Service {
+export function withMiddleware(
+  service: Service,
+  clock: Clock,
+  middleware: readonly Middleware[],
+  { maxItems, onError }: PipelineOptions = {},
+): Service {
   if (middleware.length === 0) return service;
-  const pipeline = new Pipeline(clock, middleware);
+  const pipeline = new Pipeline(clock, middleware, onError);
   const intercepted =
     <Args extends readonly unknown[], Answer>(
       operation: string,
@@ -88,6 +101,8 @@ export function withMiddleware(service: Service, clock: Clock, middleware: reado
       renew: intercepted('auth.renew', auth.renew.bind(auth), secondArg),
       identify: intercepted('auth.identify', auth.identify.bind(auth), secondArg),
       identifyCertificate: (commonName, caller) => auth.identifyCertificate(commonName, caller),
+      isEnforced: () => auth.isEnforced(),
+      admit: intercepted('auth.admit', auth.admit.bind(auth), firstArg),
       change: intercepted('auth.change', auth.change.bind(auth), secondArg),
       status: intercepted('auth.status', auth.status.bind(auth), firstArg),
       user: intercepted('auth.user', auth.user.bind(auth), secondArg),
@@ -110,7 +125,7 @@ export function withMiddleware(service: Service, clock: Clock, middleware: reado
       status: intercepted('upgrade.status', upgrade.status.bind(upgrade), firstArg),
       finish: intercepted('upgrade.finish', upgrade.finish.bind(upgrade), firstArg),
     },
-    write: (bytes, options, command = tryDecodeCommand(bytes)) =>
+    write: (bytes, options, command = tryDecodeCommand(bytes, maxItems)) =>
       pipeline.run<Parameters<Service['write']>, ReturnType<Service['write']>>(
         'write',
         write,
@@ -188,9 +203,15 @@ class Pipeline {
   readonly #clock: Clock;
   /** Bound in advance, because V8 looks methods up slowly at a call that sees many classes. */
   readonly #middleware: readonly { begin: Middleware['begin']; end: Middleware['end'] }[];
+  readonly #onError: (error: unknown) => void;
 
-  constructor(clock: Clock, middleware: readonly Middleware[]) {
+  constructor(
+    clock: Clock,
+    middleware: readonly Middleware[],
+    onError = (error: unknown) => process.emitWarning(asError(error)),
+  ) {
     this.#clock = clock;
+    this.#onError = onError;
     this.#middleware = middleware.map((hook) => ({
       begin: hook.begin?.bind(hook),
       end: hook.end?.bind(hook),
@@ -239,6 +260,13 @@ class Pipeline {
 
   #end(call: ServiceCall, begunCount: number, error: unknown, answer: unknown): void {
     const tookMs = this.#clock.monotonicMs() - call.startedMs;
-    for (let at = begunCount - 1; at >= 0; at--) this.#middleware[at]?.end?.(call, tookMs, error, answer);
+    for (let at = begunCount - 1; at >= 0; at--) {
+      try {
+        this.#middleware[at]?.end?.(call, tookMs, error, answer);
+      } catch (thrown) {
+        // The other hooks must release their counts, and a write that has happened must not appear to fail.
+        this.#onError(thrown);
+      }
+    }
   }
 }

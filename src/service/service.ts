@@ -139,6 +139,14 @@ export interface AuthService {
    * @throws KvError UNAUTHENTICATED if there is no such user
    */
   identifyCertificate(commonName: string, caller?: Caller): Identity | undefined;
+  /** Whether this node knows authentication to be enabled. This is a cheap lookup. */
+  isEnforced(): boolean;
+  /**
+   * Denies a caller without a valid login, for a door that will not parse that caller's request. Resolves if
+   * authentication has been disabled meanwhile.
+   * @throws KvError USER_EMPTY, UNAUTHENTICATED
+   */
+  admit(options: CallOptions): Promise<void>;
   change(request: AuthRequest, options?: CallOptions): Promise<void>;
   status(options?: CallOptions): Promise<AuthStatus>;
   user(name: string, options?: CallOptions): Promise<UserInfo>;

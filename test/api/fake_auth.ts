@@ -53,6 +53,14 @@ export class FakeAuth implements AuthService {
     return { user: commonName, generation: this.generation, expiresAtMs: 0 };
   }
 
+  isEnforced(): boolean {
+    return this.enabled;
+  }
+
+  async admit({ identity }: { readonly identity?: Identity | undefined }): Promise<void> {
+    this.check(identity);
+  }
+
   /** Validates the caller's identity, as a real service does on every call. */
   check(identity: Identity | undefined): void {
     if (!this.enabled) return;

@@ -22,7 +22,11 @@ class Lab {
   constructor(...quotas: QuotaState[]) {
     this.quotas = quotas;
     const clock = { monotonicMs: () => this.nowMs, wallMs: () => 0 };
-    this.rates = new QuotaRateLimiter(() => this.quotas, clock);
+    this.rates = new QuotaRateLimiter(
+      () => this.quotas,
+      clock,
+      () => true,
+    );
   }
 
   /** Sends `count` requests and returns how many the limiter admits. */

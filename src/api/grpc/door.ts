@@ -16,7 +16,7 @@ import { callerOf } from '../../service/caller.ts';
 import type { Service } from '../../service/service.ts';
 import type { ByteStream, Listen, StreamListener } from '../../streams/byte_stream.ts';
 import { listenTcp, peek } from '../../streams/net_streams.ts';
-import { ByteBudget } from '../byte_budget.ts';
+import { maxRequestValues } from '../../wire/bytes/request_size.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
 import { beginExchange } from '../http/http2.ts';
@@ -26,11 +26,15 @@ import { findHeader } from '../http2/request_head.ts';
 import type { NodeLifecycle } from '../probes/node_lifecycle.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
 import { RejectionLog } from '../rejection_log.ts';
+import { RequestBudget } from '../request_budget.ts';
 import { RequestIds } from '../request_contexts.ts';
 import { ResponseBudget } from '../response_budget.ts';
+import { RunningCalls } from './call_host.ts';
 import { gateway } from './gateway/gateway.ts';
-import { beginCall, isGrpc, RunningCalls } from './grpc_call.ts';
+import { beginCall, isGrpc } from './grpc_call.ts';
 import { GrpcCounts } from './grpc_counts.ts';
+import type { CallContext } from './method.ts';
+import { admitCaller } from './services/context/caller_identity.ts';
 import { etcdMethods } from './services/methods.ts';
 
 /** A connection that sends nothing for this long is closed. */
@@ -42,8 +46,6 @@ const CLOSE_TIMEOUT_MS = 5_000;
 const MESSAGE_OVERHEAD_BYTES = 512 * 1024;
 /** Extra bytes that one compare plus one operation per branch take in protobuf, relative to a command. */
 const OPERATION_OVERHEAD_BYTES = 32;
-/** Budget for the incomplete requests of all connections, in maximum-size messages. */
-const MAX_PARTIAL_MESSAGES = 8;
 /**
  * The stream limit, as a multiple of the native protocol's request limit per connection. Most streams
  * (watches, keep-alives, locks) are idle and cheap.
@@ -71,6 +73,8 @@ export interface EtcdDoorOptions {
   readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
   /** The response memory budget shared with other doors. Default: a separate one for this door. */
   readonly answers?: ResponseBudget | undefined;
+  /** The request memory budget shared with other doors. Default: a separate one for this door. */
+  readonly requests?: RequestBudget | undefined;
   /** Per-address connection counts shared with other doors. Default: separate counts for this door. */
   readonly addresses?: ConnectionCounts | undefined;
   /** Logs clients rejected by a limit; shared with other doors. Default: a separate one for this door. */
@@ -83,7 +87,7 @@ export class EtcdDoor {
   /** Call and byte counters for metrics. */
   readonly counts: GrpcCounts;
   readonly #options: EtcdDoorOptions;
-  readonly #budget: ByteBudget;
+  readonly #budget: RequestBudget;
   readonly #http2Limits: Http2Limits;
   readonly #maxMessageBytes: number;
   readonly #addresses: ConnectionCounts;
@@ -115,7 +119,7 @@ export class EtcdDoor {
     this.#ids = new RequestIds(ports.random);
     this.#maxMessageBytes =
       limits.maxCommandBytes + MESSAGE_OVERHEAD_BYTES + limits.maxTxnOperations * OPERATION_OVERHEAD_BYTES;
-    this.#budget = new ByteBudget(MAX_PARTIAL_MESSAGES * this.#maxMessageBytes);
+    this.#budget = options.requests ?? new RequestBudget(8 * this.#maxMessageBytes);
     this.#http2Limits = {
       maxStreams: STREAMS_PER_REQUEST * config.maxRequestsPerConnection,
       maxQueuedBytes: config.maxQueuedBytesPerConnection,
@@ -126,6 +130,7 @@ export class EtcdDoor {
     const httpHandler = gateway({
       service,
       strict: options.strict,
+      maxValues: maxRequestValues(limits),
       metrics: options.metrics,
       life: options.life,
       methods,
@@ -141,6 +146,7 @@ export class EtcdDoor {
     this.#http1 = options.http1?.({
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
+      budget: this.#budget,
       timers: ports.timers,
       responseBudget: this.#responseBudget,
       ids: this.#ids,
@@ -232,6 +238,8 @@ export class EtcdDoor {
       maxMessageBytes: this.#maxMessageBytes,
       budget: this.#budget,
       running,
+      maxValues: maxRequestValues(this.#options.limits),
+      admit: (context: CallContext) => admitCaller(this.#options.service, context),
       reachedAt: stream.localAddress,
       room: answers,
       onError: (error: unknown, requestId?: string) => this.#logError(error, requestId),

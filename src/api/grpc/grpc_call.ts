@@ -5,66 +5,21 @@
  * exception fails the call, never the connection. Nothing is written after the client cancels.
  */
 
-import type { Caller } from '../../service/caller.ts';
-import type { RequestContext } from '../../service/request_context.ts';
-import type { ResponseMemory } from '../../service/service.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
-import type { ByteBudget } from '../byte_budget.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
-import { LazySignal } from '../lazy_signal.ts';
-import { requestContextOf } from '../request_contexts.ts';
+import { Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
+import { type CallHost, GrpcContext } from './call_host.ts';
 import { etcdError, toGrpcError } from './etcd_errors.ts';
 import type { CountedMethod, GrpcCounts } from './grpc_counts.ts';
 import { LargeResponse, sendLargeMessage } from './large_response.ts';
-import { MessageAssembler } from './message_assembler.ts';
-import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from './method.ts';
+import { bytesOf, type Message, MessageAssembler } from './message_assembler.ts';
+import type { Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from './method.ts';
 import type { GenericMessage } from './protobuf/message_type.ts';
 import { WireReader } from './protobuf/wire_reader.ts';
-import { CODE, type Code, errorTrailers, GrpcError, timeoutMsOf } from './status.ts';
-
-export interface CallHost {
-  /** The methods and their metrics. */
-  readonly counts: GrpcCounts;
-  readonly maxMessageBytes: number;
-  readonly budget: ByteBudget;
-  /** Calls whose handlers are still running, even if the client has disconnected. */
-  readonly running: RunningCalls;
-  /** The local address that the client connected to. */
-  readonly reachedAt?: string | undefined;
-  readonly caller?: Caller | undefined;
-  /** The memory budget for large responses. */
-  readonly room?: ResponseMemory | undefined;
-  /** Logs an internal error. */
-  onError(error: unknown, requestId?: string): void;
-}
-
-/** Limits concurrent handlers. A handler counts until it ends, even after a reset or disconnect. */
-export class RunningCalls {
-  readonly #limit: number;
-  #count = 0;
-
-  constructor(limit: number) {
-    this.#limit = limit;
-  }
-
-  get count(): number {
-    return this.#count;
-  }
-
-  begin(): boolean {
-    if (this.#count >= this.#limit) return false;
-    this.#count++;
-    return true;
-  }
-
-  end(): void {
-    this.#count--;
-  }
-}
+import { CODE, type Code, errorTrailers, GrpcError } from './status.ts';
 
 const ACCEPTED_ENCODINGS = ['grpc-accept-encoding', 'identity,gzip'];
-const MAX_TIMEOUT_MS = 24 * 3_600_000;
 
 export function isGrpc(contentType: string | undefined): boolean {
   return (
@@ -90,7 +45,9 @@ export function beginCall(
       return undefined;
     }
     const context = new GrpcContext(head, host);
-    const assembler = new MessageAssembler(host.maxMessageBytes, host.budget, encoding === 'gzip');
+    // A stream's messages hold at most a key range.
+    const maxBytes = method.kind === 'unary' ? host.maxMessageBytes : SMALL_REQUEST_BYTES;
+    const assembler = new MessageAssembler(maxBytes, host.budget, encoding === 'gzip');
     if (method.kind === 'unary') return new UnaryCall(host, stream, method, counted, context, assembler);
     return new StreamingCall(host, stream, method, counted, context, assembler);
   } catch (error) {
@@ -114,31 +71,6 @@ function unsupportedEncoding(encoding: string): GrpcError {
     CODE.UNIMPLEMENTED,
     `grpc: Decompressor is not installed for grpc-encoding "${encoding.slice(0, 64)}"`,
   );
-}
-
-class GrpcContext extends LazySignal implements CallContext {
-  readonly timeoutMs: number | undefined;
-  readonly reachedAt: string | undefined;
-  readonly caller: Caller | undefined;
-  readonly room: ResponseMemory | undefined;
-  readonly request: RequestContext | undefined;
-  readonly #head: RequestHead;
-
-  /** @throws GrpcError */
-  constructor(head: RequestHead, { reachedAt, caller, room }: CallHost) {
-    super();
-    this.#head = head;
-    this.reachedAt = reachedAt;
-    this.caller = caller;
-    this.room = room;
-    this.request = requestContextOf((name) => findHeader(head.fields, name));
-    const timeout = findHeader(head.fields, 'grpc-timeout');
-    this.timeoutMs = timeout === undefined ? undefined : Math.min(timeoutMsOf(timeout), MAX_TIMEOUT_MS);
-  }
-
-  metadata(name: string): string | undefined {
-    return findHeader(this.#head.fields, name);
-  }
 }
 
 /** Writes a length-prefixed message and counts its bytes. Writes nothing if encoding throws. */
@@ -169,7 +101,10 @@ class UnaryCall implements StreamReceiver {
   readonly #assembler: MessageAssembler;
   readonly #counted: CountedMethod;
   #startedMs: number;
-  #message: Buffer | undefined;
+  #message: Message | undefined;
+  /** Held from the arrival of a large message, or of one whose stream stays open, until the call ends. */
+  #reservation: Reservation | undefined;
+  #admission: Promise<void> | undefined;
   /** Applies backpressure while a large response is streamed. */
   #turnstile: BackpressureGate | undefined;
 
@@ -196,15 +131,17 @@ class UnaryCall implements StreamReceiver {
     if (this.#stream.isClosed) return;
     try {
       this.#assembler.push(bytes, (message) => this.#onMessage(message));
-      if (end) this.#begin();
+      if (end) return this.#begin();
+      const heldBytes = this.#message?.length ?? 0;
+      if (heldBytes > 0) this.#reserve(heldBytes);
+      if (this.#admission === undefined && heldBytes + this.#assembler.bufferedBytes > SMALL_REQUEST_BYTES)
+        this.#admit().catch((error: unknown) => this.#fail(error));
     } catch (error) {
-      this.#assembler.release();
       this.#fail(error);
     }
   }
 
   aborted(): void {
-    this.#assembler.release();
     this.#recordEnd(CODE.CANCELLED);
     this.#context.clientGone();
     this.#turnstile?.open();
@@ -218,7 +155,7 @@ class UnaryCall implements StreamReceiver {
     this.#context.closing();
   }
 
-  #onMessage(message: Buffer): void {
+  #onMessage(message: Message): void {
     if (this.#message !== undefined) {
       throw new GrpcError(CODE.INTERNAL, 'grpc: a unary call has one message');
     }
@@ -226,17 +163,44 @@ class UnaryCall implements StreamReceiver {
     this.#host.counts.receivedBytes += message.length;
   }
 
+  /** @throws KvError OVERLOADED */
+  #reserve(sizeBytes: number): void {
+    this.#reservation ??= new Reservation(this.#host.budget);
+    if (!this.#reservation.resize(sizeBytes)) throw tooManyUploads();
+  }
+
+  #admit(): Promise<void> {
+    this.#admission ??= this.#host.admit(this.#context);
+    return this.#admission;
+  }
+
   #recordEnd(code: Code): void {
+    this.#assembler.release();
+    this.#reservation?.release();
     this.#startedMs = this.#counted.end(this.#startedMs, code);
   }
 
   #begin(): void {
     const message = this.#message;
-    if (message === undefined || this.#assembler.isPartial) {
+    if (message === undefined || this.#assembler.bufferedBytes > 0) {
       throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a whole message');
     }
     this.#message = undefined;
-    const request = this.#method.request.decodeFrom(new WireReader(message), 0);
+    if (Buffer.isBuffer(message) && message.length <= SMALL_REQUEST_BYTES) this.#run(message);
+    else this.#runLarge(message).catch((error: unknown) => this.#fail(error));
+  }
+
+  async #runLarge(message: Message): Promise<void> {
+    this.#reserve(message.length);
+    await this.#admit();
+    if (this.#stream.isClosed) return;
+    const bytes = bytesOf(message);
+    this.#reserve(bytes.length);
+    this.#run(bytes);
+  }
+
+  #run(message: Buffer): void {
+    const request = this.#method.request.decodeFrom(new WireReader(message, this.#host.maxValues), 0);
     const { running } = this.#host;
     if (!running.begin()) throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'etcdserver: too many requests');
     let result: ReturnType<UnaryMethod['handle']>;
@@ -392,7 +356,7 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     try {
       this.#assembler.push(bytes, (message) => this.#onMessage(message));
       if (!end || this.#closed) return;
-      if (this.#assembler.isPartial || (!this.#method.clientStreams && this.#requests === 0)) {
+      if (this.#assembler.bufferedBytes > 0 || (!this.#method.clientStreams && this.#requests === 0)) {
         throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a whole message');
       }
       this.#handler?.onHalfClose();
@@ -420,12 +384,13 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     this.end(etcdError('Stopped'));
   }
 
-  #onMessage(bytes: Buffer): void {
+  #onMessage(message: Message): void {
     if (this.#closed) return;
     // Reject a client that keeps sending requests without reading the responses.
     if (this.#stream.isOverloaded) {
       throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many answers wait to be read');
     }
+    const bytes = bytesOf(message);
     this.#requests++;
     this.#host.counts.receivedBytes += bytes.length;
     if (!this.#method.clientStreams && this.#requests > 1) {

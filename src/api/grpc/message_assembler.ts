@@ -6,50 +6,59 @@
  * Invariants:
  * - The size limit applies both before and after decompression.
  * - Memory is allocated as bytes arrive, not from the declared length.
- * - Incomplete messages are charged to a budget that all connections of a door share.
+ * - Incomplete messages are charged to a budget that all connections share.
  */
 
 import { gunzipSync } from 'node:zlib';
-import type { ByteBudget } from '../byte_budget.ts';
+import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { CODE, GrpcError } from './status.ts';
 
 const PREFIX_BYTES = 5;
 
+/** A message that is large when decompressed, which therefore waits until its sender is admitted. */
+interface Compressed {
+  readonly length: number;
+  /** @throws GrpcError */
+  inflate(): Buffer;
+}
+export type Message = Buffer | Compressed;
+
+export const bytesOf = (message: Message): Buffer => ('inflate' in message ? message.inflate() : message);
+
 export class MessageAssembler {
   readonly #maxBytes: number;
-  readonly #budget: ByteBudget;
+  readonly #buffered: Reservation;
   readonly #gzip: boolean;
   #parts: Buffer[] = [];
-  #bufferedBytes = 0;
 
   /** @param gzip whether the client declared gzip as the encoding of compressed messages */
-  constructor(maxBytes: number, budget: ByteBudget, gzip: boolean) {
+  constructor(maxBytes: number, budget: RequestBudget, gzip: boolean) {
     this.#maxBytes = maxBytes;
-    this.#budget = budget;
+    this.#buffered = new Reservation(budget);
     this.#gzip = gzip;
   }
 
-  /** True if an incomplete message is buffered. */
-  get isPartial(): boolean {
-    return this.#bufferedBytes > 0;
+  /** The size of the incomplete message so far. */
+  get bufferedBytes(): number {
+    return this.#buffered.sizeBytes;
   }
 
   /**
-   * Adds bytes and calls `tryReserve` for each complete message, which may be a view of `bytes`.
+   * Adds bytes and calls `onMessage` for each complete message, which may be a view of `bytes`.
    * @throws GrpcError
    */
-  push(bytes: Buffer, onMessage: (message: Buffer) => void): void {
+  push(bytes: Buffer, onMessage: (message: Message) => void): void {
     if (bytes.length === 0) return;
-    if (this.#bufferedBytes === 0) {
+    if (this.bufferedBytes === 0) {
       const rest = this.#emitComplete(bytes, onMessage);
       if (rest.length > 0) this.#buffer(rest);
       return;
     }
     this.#buffer(bytes);
-    if (this.#bufferedBytes < PREFIX_BYTES) return;
+    if (this.bufferedBytes < PREFIX_BYTES) return;
     const first = this.#parts[0]!;
     if (first.length < PREFIX_BYTES) this.#join();
-    if (this.#bufferedBytes < PREFIX_BYTES + this.#lengthOf(this.#parts[0]!)) return;
+    if (this.bufferedBytes < PREFIX_BYTES + this.#lengthOf(this.#parts[0]!)) return;
     const all = this.#join();
     this.release();
     const rest = this.#emitComplete(all, onMessage);
@@ -58,13 +67,12 @@ export class MessageAssembler {
 
   /** Discards the buffered bytes and returns them to the budget. */
   release(): void {
-    this.#budget.release(this.#bufferedBytes);
-    this.#bufferedBytes = 0;
+    this.#buffered.release();
     this.#parts = [];
   }
 
   /** Emits the complete messages at the start of `bytes` and returns the remainder. */
-  #emitComplete(bytes: Buffer, onMessage: (message: Buffer) => void): Buffer {
+  #emitComplete(bytes: Buffer, onMessage: (message: Message) => void): Buffer {
     let at = 0;
     while (bytes.length - at >= PREFIX_BYTES) {
       const rest = at === 0 ? bytes : bytes.subarray(at);
@@ -90,10 +98,9 @@ export class MessageAssembler {
   }
 
   #buffer(bytes: Buffer): void {
-    if (!this.#budget.tryReserve(bytes.length)) {
+    if (!this.#buffered.resize(this.bufferedBytes + bytes.length)) {
       throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many requests are being received');
     }
-    this.#bufferedBytes += bytes.length;
     // Copy, so that a small part does not retain the whole received chunk.
     this.#parts.push(Buffer.from(bytes));
   }
@@ -104,21 +111,30 @@ export class MessageAssembler {
     return all;
   }
 
-  #decompress(message: Buffer): Buffer {
+  #decompress(message: Buffer): Message {
     if (!this.#gzip) {
       throw new GrpcError(CODE.INTERNAL, 'grpc: compressed flag set with identity or empty encoding');
     }
-    try {
-      return gunzipSync(message, { maxOutputLength: Math.max(1, this.#maxBytes) });
-    } catch (error) {
-      const tooLarge = error instanceof RangeError;
-      if (tooLarge) {
-        throw new GrpcError(
-          CODE.RESOURCE_EXHAUSTED,
-          `grpc: received message after decompression larger than max (${this.#maxBytes})`,
-        );
-      }
-      throw new GrpcError(CODE.INTERNAL, 'grpc: failed to decompress the received message');
-    }
+    const inflate = (): Buffer => {
+      const inflated = gunzip(message, this.#maxBytes);
+      if (inflated !== undefined) return inflated;
+      const text = `grpc: received message after decompression larger than max (${this.#maxBytes})`;
+      throw new GrpcError(CODE.RESOURCE_EXHAUSTED, text);
+    };
+    if (this.#maxBytes <= SMALL_REQUEST_BYTES) return inflate();
+    const { length } = message;
+    return (
+      (length > SMALL_REQUEST_BYTES ? undefined : gunzip(message, SMALL_REQUEST_BYTES)) ?? { length, inflate }
+    );
+  }
+}
+
+/** Returns undefined if the result would exceed `maxBytes`. */
+function gunzip(message: Buffer, maxBytes: number): Buffer | undefined {
+  try {
+    return gunzipSync(message, { maxOutputLength: Math.max(1, maxBytes) });
+  } catch (error) {
+    if (error instanceof RangeError) return undefined;
+    throw new GrpcError(CODE.INTERNAL, 'grpc: failed to decompress the received message');
   }
 }

@@ -5,6 +5,7 @@ import type { RemoteEnd } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { ResponseMemory } from '../../service/service.ts';
 import type { ByteStream } from '../../streams/byte_stream.ts';
+import type { RequestBudget } from '../request_budget.ts';
 import type { RequestIds } from '../request_contexts.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 
@@ -15,7 +16,7 @@ export const STREAM_HEADERS: HttpHeaders = { 'x-accel-buffering': 'no' };
 /** This status has no content and no `content-length` (RFC 9110, section 8.6). */
 export const NO_CONTENT = 204;
 
-export interface HttpRequest {
+export interface HttpHead {
   readonly method: string;
   /** The URL path without the query string. */
   readonly path: string;
@@ -24,8 +25,6 @@ export interface HttpRequest {
   readonly search?: string | undefined;
   /** Returns a header's value, or undefined if it is absent. `name` must be lower case. */
   header(name: string): string | undefined;
-  /** The fully buffered request body. */
-  readonly body: Buffer;
   /** The local address that the client connected to, if known. */
   readonly reachedAt: string | undefined;
   readonly remote: RemoteEnd;
@@ -34,6 +33,18 @@ export interface HttpRequest {
   /** The request id, which the response echoes, and the trace context. */
   readonly context: RequestContext | undefined;
 }
+
+/** A request as it arrives. A large body is a promise, which a handler awaits after admitting the caller. */
+export interface IncomingRequest extends HttpHead {
+  readonly body: Buffer | Promise<Buffer>;
+}
+
+export interface HttpRequest extends HttpHead {
+  readonly body: Buffer;
+}
+
+export const hasBody = (request: IncomingRequest): request is HttpRequest =>
+  !(request.body instanceof Promise);
 
 /** Header values by lower-case name. */
 export type HttpHeaders = Readonly<Record<string, string>>;
@@ -63,7 +74,7 @@ export interface HttpBodyStream {
 }
 
 /** Handles a request. Must not throw. */
-export type HttpHandler = (request: HttpRequest, response: HttpResponse) => void;
+export type HttpHandler = (request: IncomingRequest, response: HttpResponse) => void;
 
 /** An HTTP/1.1 server for connections accepted elsewhere. */
 export interface Http1 {
@@ -79,12 +90,13 @@ export interface Http1 {
 export interface Http1Options {
   readonly handler: HttpHandler;
   readonly maxBodyBytes: number;
+  readonly budget: RequestBudget;
   readonly responseBudget: ResponseBudget;
   readonly timers: Timers;
   readonly ids: RequestIds;
 }
 
-export function splitUrl(url: string): Pick<HttpRequest, 'path' | 'query' | 'search'> {
+export function splitUrl(url: string): Pick<HttpHead, 'path' | 'query' | 'search'> {
   const at = url.indexOf('?');
   if (at < 0) return { path: url, query: NO_QUERY, search: undefined };
   const search = url.slice(at + 1);

@@ -11,22 +11,25 @@ import type { Duplex } from 'node:stream';
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
+import { BodyCollector } from './body_collector.ts';
 import {
   type Http1,
   type Http1Options,
   type HttpBodyStream,
   type HttpResponse,
+  type IncomingRequest,
   NO_CONTENT,
   STREAM_HEADERS,
   splitUrl,
 } from './exchange.ts';
 import { Http1Output } from './http1_output.ts';
 import { ResponseBatcher } from './response_batcher.ts';
-import { bodyTooLarge, HEAD_TOO_LARGE, PROBLEM_TYPE } from './size_limits.ts';
+import { HEAD_TOO_LARGE, PROBLEM_TYPE, TOO_MANY_UPLOADS } from './size_limits.ts';
 
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
+const MAX_PIPELINED = 4_096;
 const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 const CLOSE = { connection: 'close' };
@@ -80,6 +83,7 @@ class Http1Server implements Http1 {
   /** Callbacks that end long-lived responses, each with its socket. */
   readonly #shutdownCallbacks = new Map<() => void, Socket>();
   readonly #closeRequested = new WeakSet<ByteStream>();
+  readonly #queues = new WeakMap<Socket, Set<ServerResponse>>();
   readonly #outputs = new WeakMap<Socket, Http1Output>();
 
   constructor(options: Http1Options) {
@@ -141,7 +145,9 @@ class Http1Server implements Http1 {
     const context = this.#options.ids.contextOf(header);
     const answer = this.#wrapResponse(response, output, context.id);
     if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
-    const handle = (body: Buffer): void => {
+    if (response.socket === null && !this.#enqueue(response, request.socket))
+      return answer.send(429, PROBLEM_TYPE, TOO_MANY_UPLOADS, { 'retry-after': '1' });
+    const handle = (body: IncomingRequest['body']): void => {
       this.#options.handler(
         {
           method: request.method ?? '',
@@ -158,25 +164,37 @@ class Http1Server implements Http1 {
     };
     const { 'content-length': length, 'transfer-encoding': coding } = request.headers;
     // Fast path for requests without a body, which includes most reads.
-    if (length === undefined && coding === undefined) handle(NO_BODY);
-    else this.#readBody(request, answer, handle);
+    if (length === undefined && coding === undefined) return handle(NO_BODY);
+    const body = new BodyCollector(this.#options, request.url?.length ?? 0, {
+      handle,
+      reject: (status, problem, headers) =>
+        answer.send(status, PROBLEM_TYPE, problem, { ...CLOSE, ...headers }),
+    });
+    let missingBytes = Number(length);
+    response.on('close', () => body.release());
+    request.on('data', (part: Buffer) => {
+      missingBytes -= part.length;
+      body.push(part, missingBytes === 0);
+    });
+    request.on('end', () => body.push(NO_BODY, true));
   }
 
-  #readBody(request: IncomingMessage, answer: HttpResponse, handle: (body: Buffer) => void): void {
-    const { maxBodyBytes } = this.#options;
-    const parts: Buffer[] = [];
-    let size = 0;
-    request.on('data', (part: Buffer) => {
-      size += part.length;
-      if (size <= maxBodyBytes) parts.push(part);
-      else {
-        answer.send(413, PROBLEM_TYPE, bodyTooLarge(maxBodyBytes), CLOSE);
-        parts.length = 0;
-      }
-    });
-    request.on('end', () => {
-      if (size <= maxBodyBytes) handle(parts.length === 1 ? parts[0]! : Buffer.concat(parts));
-    });
+  /**
+   * Tracks a pipelined response, which waits for earlier ones. Node neither bounds those nor tells them that
+   * their connection has closed. Returns false if too many wait.
+   */
+  #enqueue(response: ServerResponse, socket: Socket): boolean {
+    const queue = this.#queues.get(socket) ?? new Set();
+    if (!this.#queues.has(socket)) {
+      this.#queues.set(socket, queue);
+      socket.on('close', () => {
+        for (const waiting of queue) waiting.emit('close');
+      });
+    }
+    if (queue.size >= MAX_PIPELINED) return false;
+    queue.add(response);
+    response.on('socket', () => queue.delete(response));
+    return true;
   }
 
   #wrapResponse(response: ServerResponse, output: Http1Output, requestId: string): HttpResponse {

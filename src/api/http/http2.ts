@@ -1,25 +1,16 @@
 /** Serves the gateway's non-gRPC requests over HTTP/2. */
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { ResponseMemory } from '../../service/service.ts';
-import type { ByteBudget } from '../byte_budget.ts';
 import { REASON } from '../http2/http2_error.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { REQUEST_ID, type RequestIds } from '../request_contexts.ts';
-import {
-  type HttpHandler,
-  type HttpHeaders,
-  type HttpResponse,
-  NO_CONTENT,
-  STREAM_HEADERS,
-  splitUrl,
-} from './exchange.ts';
-import { bodyTooLarge, PROBLEM_TYPE, TOO_MANY_UPLOADS } from './size_limits.ts';
+import { BodyCollector, type BodyLimits } from './body_collector.ts';
+import { type HttpHandler, type HttpResponse, NO_CONTENT, STREAM_HEADERS, splitUrl } from './exchange.ts';
+import { PROBLEM_TYPE } from './size_limits.ts';
 
-export interface Http2GatewayOptions {
+export interface Http2GatewayOptions extends BodyLimits {
   readonly handler: HttpHandler;
-  readonly maxBodyBytes: number;
-  readonly budget: ByteBudget;
   readonly ids: RequestIds;
   /** The local address that the client connected to. */
   readonly reachedAt?: string | undefined;
@@ -36,12 +27,8 @@ export function beginExchange(
   end: boolean,
 ): StreamReceiver | undefined {
   const exchange = new Exchange(options, stream, head);
-  if (end) exchange.data(Buffer.alloc(0), true);
-  else {
-    stream.awaitsRequest = true;
-    // The path is held until the body ends, and can be as long as a key.
-    exchange.reserve(head.path.length);
-  }
+  stream.awaitsRequest = !end;
+  exchange.data(Buffer.alloc(0), end);
   return exchange;
 }
 
@@ -57,11 +44,9 @@ function headerOf({ fields }: RequestHead, name: string): string | undefined {
 }
 
 class Exchange implements StreamReceiver {
-  readonly #options: Http2GatewayOptions;
   readonly #stream: Http2Stream;
   readonly #head: RequestHead;
-  #parts: Buffer[] = [];
-  #size = 0;
+  readonly #body: BodyCollector;
   /** Flow control can keep the stream open after a rejection, while more of the body arrives. */
   #isRejected = false;
   #onAborted: (() => void) | undefined;
@@ -69,39 +54,26 @@ class Exchange implements StreamReceiver {
   #onGoingAway: (() => void) | undefined;
 
   constructor(options: Http2GatewayOptions, stream: Http2Stream, head: RequestHead) {
-    this.#options = options;
     this.#stream = stream;
     this.#head = head;
+    const { handler, reachedAt, remote, room, ids } = options;
+    const { method, path } = head;
+    const header = (name: string): string | undefined => headerOf(head, name);
+    const context = ids.contextOf(header);
+    const response = this.#createResponse(context.id);
+    this.#body = new BodyCollector(options, path.length, {
+      handle: (body) =>
+        handler({ method, ...splitUrl(path), header, body, reachedAt, remote, room, context }, response),
+      reject: (status, problem, headers) => response.send(status, PROBLEM_TYPE, problem, headers),
+    });
   }
 
   data(bytes: Buffer, end: boolean): void {
-    if (this.#stream.isClosed || this.#isRejected) return;
-    const { maxBodyBytes, handler, reachedAt, remote, room, ids } = this.#options;
-    if (this.#size + bytes.length > maxBodyBytes) return this.#reject(413, bodyTooLarge(maxBodyBytes));
-    if (!this.reserve(bytes.length)) return;
-    if (bytes.length > 0) this.#parts.push(bytes);
-    if (!end) return;
-    const body = Buffer.concat(this.#parts);
-    this.#release();
-    const { method, path } = this.#head;
-    const header = (name: string): string | undefined => headerOf(this.#head, name);
-    const context = ids.contextOf(header);
-    handler(
-      { method, ...splitUrl(path), header, body, reachedAt, remote, room, context },
-      this.#createResponse(context.id),
-    );
-  }
-
-  /** Charges bytes to the budget of incomplete requests. Rejects the request if they do not fit. */
-  reserve(bytes: number): boolean {
-    const fits = this.#options.budget.tryReserve(bytes);
-    if (fits) this.#size += bytes;
-    else this.#reject(429, TOO_MANY_UPLOADS, { 'retry-after': '1' });
-    return fits;
+    if (!this.#stream.isClosed) this.#body.push(bytes, end);
   }
 
   aborted(): void {
-    this.#release();
+    this.#body.release();
     this.#onAborted?.();
   }
 
@@ -111,19 +83,6 @@ class Exchange implements StreamReceiver {
 
   goingAway(): void {
     this.#onGoingAway?.();
-  }
-
-  #reject(status: number, problem: string, headers?: HttpHeaders): void {
-    this.#isRejected = true;
-    this.#release();
-    const { id } = this.#options.ids.contextOf((name) => headerOf(this.#head, name));
-    this.#createResponse(id).send(status, PROBLEM_TYPE, problem, headers);
-  }
-
-  #release(): void {
-    this.#options.budget.release(this.#size);
-    this.#size = 0;
-    this.#parts = [];
   }
 
   #createResponse(requestId: string): HttpResponse {
@@ -139,7 +98,8 @@ class Exchange implements StreamReceiver {
     };
     return {
       requestId,
-      send(status, contentType, body, headers = {}) {
+      send: (status, contentType, body, headers = {}) => {
+        this.#body.release();
         if (headersSent) return;
         headersSent = true;
         const length = String(Buffer.byteLength(body));
@@ -152,7 +112,8 @@ class Exchange implements StreamReceiver {
         stream.headers(status, Object.entries(fields).flat(), isHead);
         write(body, true);
       },
-      begin(status, contentType, headers = {}) {
+      begin: (status, contentType, headers = {}) => {
+        this.#body.release();
         headersSent = true;
         const fields = {
           'content-type': contentType,

@@ -13,8 +13,8 @@
 import { REQUEST_ID } from '../request_contexts.ts';
 import {
   type HttpHandler,
+  type HttpHead,
   type HttpHeaders,
-  type HttpRequest,
   type HttpResponse,
   NO_CONTENT,
 } from './exchange.ts';
@@ -68,7 +68,7 @@ export function withOriginGuard(handler: HttpHandler, options: WebGuardOptions):
 }
 
 function rejectionReason(
-  request: HttpRequest,
+  request: HttpHead,
   origin: string | undefined,
   isKnownHost: (host: string) => boolean,
 ): string | undefined {
@@ -106,7 +106,7 @@ function withCorsHeaders(response: HttpResponse, origin: string | undefined): Ht
   };
 }
 
-function sendPreflight(request: HttpRequest, response: HttpResponse): void {
+function sendPreflight(request: HttpHead, response: HttpResponse): void {
   response.send(NO_CONTENT, 'text/plain', '', {
     'access-control-allow-methods': 'GET, HEAD, PUT, POST, DELETE',
     'access-control-allow-headers': request.header('access-control-request-headers') ?? '',

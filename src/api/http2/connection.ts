@@ -63,6 +63,8 @@ const IDLE_FRAME_BURST = 20_000;
 const IDLE_FRAMES_PER_SECOND = 10_000;
 /** Tokens for unproductive frames that the client earns per response frame. */
 const TOKENS_PER_RESPONSE_FRAME = 4;
+/** After this much work a connection lets others run: a few compressed bytes can ask for much. */
+const MAX_BUSY_MS = 25;
 const LINGER_MS = 1_000;
 /** Time allowed after the first GOAWAY for requests already in transit to arrive. */
 const GOAWAY_GRACE_MS = 1_000;
@@ -89,6 +91,8 @@ export class Http2Connection implements FrameHost {
   #prefaceBytes = 0;
   #reading = false;
   #paused = false;
+  /** Time spent on frames since the connection last let others run. */
+  #busyMs = 0;
   #flushScheduled = false;
   #ending = false;
   #destroyed = false;
@@ -275,14 +279,16 @@ export class Http2Connection implements FrameHost {
   }
 
   #readFrames(): void {
-    if (this.#reading || this.#destroyed || this.#ending) return;
+    if (this.#reading || this.#destroyed || this.#ending || this.#busyMs >= MAX_BUSY_MS) return;
     this.#reading = true;
+    const sinceMs = this.#now() - this.#busyMs;
     let blocked = false;
     try {
       for (;;) {
-        blocked = this.sender.socketBytes >= this.maxQueuedBytes;
+        blocked = this.sender.socketBytes >= this.maxQueuedBytes || this.#busyMs >= MAX_BUSY_MS;
         if (blocked || this.#destroyed || !this.#frames.next()) break;
         this.#handleFrame();
+        this.#busyMs = this.#now() - sinceMs;
         if (this.sender.isFull) this.sender.flush();
       }
       if (!blocked) this.#frames.release();
@@ -291,6 +297,11 @@ export class Http2Connection implements FrameHost {
     }
     this.#reading = false;
     if (this.#destroyed || this.#ending) return;
+    if (this.#busyMs >= MAX_BUSY_MS)
+      this.options.ports.timers.afterIo(() => {
+        this.#busyMs = 0;
+        this.#readFrames();
+      });
     if (blocked !== this.#paused) {
       this.#paused = blocked;
       if (blocked) this.#socket.pause();

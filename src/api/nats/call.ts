@@ -4,6 +4,7 @@ import type { BusMessage } from '../../nats/bus.ts';
 import type { Ports } from '../../ports.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
+import { requireLogin, SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { callOptionsOf } from '../rest/sign_in.ts';
 import type { DoorStream, StreamOutput } from '../tcp/stream_output.ts';
@@ -38,15 +39,17 @@ export interface CallResponse {
 
 /**
  * Authenticates the call from its headers and returns its call options.
- * @throws KvError AUTH_FAILED, UNAUTHENTICATED
+ * @throws KvError AUTH_FAILED, UNAUTHENTICATED, USER_EMPTY
  */
-export function authenticateCall(
+export async function authenticateCall(
   { service, output }: CallDependencies,
   { message }: Call,
 ): Promise<CallOptions> {
   const header = (name: string): string | undefined => headerOf(message, name);
   const base = { room: output.memory, caller: NATS_CALLER, request: requestContextOf(header) };
-  return callOptionsOf(service, { header }, base);
+  const options = await callOptionsOf(service, { header }, base);
+  if (message.data.length > SMALL_REQUEST_BYTES) await requireLogin(service, options);
+  return options;
 }
 
 /**

@@ -6,7 +6,7 @@ import { writeWatch } from '../../wire/client/client_codec.ts';
 import type { HttpHeaders, HttpResponse } from '../http/exchange.ts';
 import { WATCH_QUERY, watchRequestOf } from '../rest/routes/watch_route.ts';
 import { parseParams, type Route, type RouteDependencies } from '../rest/routing/route.ts';
-import { runRoute } from '../rest/run_route.ts';
+import { runRoute, type UnparsedRequest } from '../rest/run_route.ts';
 import { MAX_CREDIT_BYTES } from '../tcp/stream_output.ts';
 import { openWatch } from '../tcp/watch_stream.ts';
 import {
@@ -16,7 +16,7 @@ import {
   type CallResponse,
   respondWithStream,
 } from './call.ts';
-import { type JsonRequest, jsonRequest, parseFields } from './json_request.ts';
+import { jsonRequest, parseFields } from './json_request.ts';
 import { ROUTE_BY_CALL } from './json_routes.ts';
 import { JSON_FORMAT } from './replies/response_format.ts';
 
@@ -61,7 +61,7 @@ export class JsonCalls {
     return this.#run(route, jsonRequest(route, call.message, this.#deps.output.memory));
   }
 
-  async #run(route: Route, { path, request }: JsonRequest): Promise<CallResponse> {
+  async #run(route: Route, request: UnparsedRequest): Promise<CallResponse> {
     let response: CallResponse | undefined;
     const registered: (() => void)[] = [];
     const respond: HttpResponse = {
@@ -80,7 +80,7 @@ export class JsonCalls {
       },
     };
     try {
-      await runRoute(this.#door, { route, path }, request, respond);
+      await runRoute(this.#door, route, request, respond);
     } finally {
       for (const run of registered) this.#shutdownCallbacks.delete(run);
     }
@@ -89,9 +89,9 @@ export class JsonCalls {
   }
 
   async #watch(call: Call): Promise<void> {
+    const options = await authenticateCall(this.#deps, call);
     const fields = parseFields(call.message, Object.keys(WATCH_QUERY));
     const request = watchRequestOf(parseParams(WATCH_QUERY, (name) => fields.get(name)));
-    const options = await authenticateCall(this.#deps, call);
     const payload = new ByteWriter().varint(0).varint(MAX_CREDIT_BYTES);
     writeWatch(payload, request);
     const reader = new ByteReader(payload.finish());

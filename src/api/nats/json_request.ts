@@ -7,10 +7,12 @@ import { KvError } from '../../errors.ts';
 import { showValue } from '../../foundation/schema_issues.ts';
 import type { BusMessage } from '../../nats/bus.ts';
 import { decodeBase64 } from '../base64.ts';
-import type { HttpRequest } from '../http/exchange.ts';
+import type { HttpHead } from '../http/exchange.ts';
+import { SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { jsonBody } from '../rest/routing/json_body.ts';
 import { JSON_TYPE, type Route } from '../rest/routing/route.ts';
+import type { ParsedRequest, UnparsedRequest } from '../rest/run_route.ts';
 import { headerOf } from './replies/call_headers.ts';
 
 const FIELDS = z.record(z.string(), z.union([z.string(), z.number(), z.boolean()]));
@@ -22,14 +24,19 @@ const NO_BYTES = Buffer.alloc(0);
 
 export type Fields = ReadonlyMap<string, string>;
 
-export interface JsonRequest {
-  /** Path parameters, percent-encoded as the routes expect. */
-  readonly path: Fields;
-  readonly request: HttpRequest;
+export function jsonRequest(route: Route, message: BusMessage, room: HttpHead['room']): UnparsedRequest {
+  const header = (name: string): string | undefined =>
+    name === 'accept' ? JSON_TYPE : headerOf(message, name);
+  const head = { header, remote: {}, room, context: requestContextOf(header) };
+  return {
+    head,
+    isLarge: message.data.length > SMALL_REQUEST_BYTES,
+    parse: () => parse(route, message, head),
+  };
 }
 
 /** @throws KvError INVALID_ARGUMENT, HttpProblem */
-export function jsonRequest(route: Route, message: BusMessage, room: HttpRequest['room']): JsonRequest {
+function parse(route: Route, message: BusMessage, head: UnparsedRequest['head']): ParsedRequest {
   const inPath = Object.keys(route.parameters.path);
   const inQuery = Object.keys(route.parameters.query);
   const params =
@@ -45,12 +52,9 @@ export function jsonRequest(route: Route, message: BusMessage, room: HttpRequest
       method: route.method,
       path: route.path,
       query: new URLSearchParams(Object.fromEntries([...defaults, ...pick(inQuery)])),
-      header: (name) => (name === 'accept' ? JSON_TYPE : headerOf(message, name)),
       body,
       reachedAt: undefined,
-      remote: {},
-      room,
-      context: requestContextOf((name) => headerOf(message, name)),
+      ...head,
     },
   };
 }
@@ -61,7 +65,7 @@ export function jsonRequest(route: Route, message: BusMessage, room: HttpRequest
  */
 export function parseFields({ data }: BusMessage, allowed: readonly string[]): Map<string, string> {
   if (data.length === 0) return new Map();
-  const fields = Object.entries(jsonBody(Buffer.from(data), FIELDS));
+  const fields = Object.entries(jsonBody(data, FIELDS));
   const unknown = fields.find(([name]) => !allowed.includes(name));
   if (unknown === undefined) return new Map(fields.map(([name, value]) => [name, String(value)]));
   const allowedList = allowed.length === 0 ? 'none' : allowed.join(', ');

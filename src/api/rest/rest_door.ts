@@ -1,7 +1,7 @@
 /** The REST API under `/v1`, for plain HTTP clients. routes.ts lists its routes. */
 import { Counters } from '../../client/increment.ts';
 import { KvError } from '../../errors.ts';
-import type { HttpHandler, HttpRequest, HttpResponse } from '../http/exchange.ts';
+import { type HttpHandler, type HttpResponse, hasBody, type IncomingRequest } from '../http/exchange.ts';
 import { ROUTES } from './routes.ts';
 import { HttpProblem, sendProblem } from './routing/problem.ts';
 import type { RouteDependencies } from './routing/route.ts';
@@ -32,6 +32,14 @@ export function restDoor({ service, limits, ports, others, onError }: RestOption
   };
 }
 
-async function respond(door: RouteDependencies, request: HttpRequest, response: HttpResponse): Promise<void> {
-  await runRoute(door, TABLE.find(request.method, request.path), request, response);
+async function respond(
+  door: RouteDependencies,
+  request: IncomingRequest,
+  response: HttpResponse,
+): Promise<void> {
+  const { route, path } = TABLE.find(request.method, request.path);
+  const parse = hasBody(request)
+    ? () => ({ path, request })
+    : async () => ({ path, request: { ...request, body: await request.body } });
+  await runRoute(door, route, { head: request, isLarge: !hasBody(request), parse }, response);
 }

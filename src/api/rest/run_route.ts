@@ -1,26 +1,49 @@
 /**
- * Runs a route for the REST and NATS doors, after authenticating the caller and parsing the idempotency key.
+ * Runs a route for the REST and NATS doors. The caller is authenticated before anything else is parsed.
  */
 import { callerOf } from '../../service/caller.ts';
-import type { HttpRequest, HttpResponse } from '../http/exchange.ts';
+import type { CallOptions } from '../../service/service.ts';
+import type { HttpHead, HttpRequest, HttpResponse } from '../http/exchange.ts';
+import { requireLogin } from '../request_budget.ts';
 import { writeIdFromHeader } from './routing/idempotency_key.ts';
-import type { RouteDependencies } from './routing/route.ts';
-import type { FoundRoute } from './routing/route_table.ts';
+import { problemOf } from './routing/problem.ts';
+import type { Route, RouteDependencies } from './routing/route.ts';
 import { callOptionsOf } from './sign_in.ts';
+
+const INPUT_STATUSES = [400, 413];
+
+export interface ParsedRequest {
+  /** Raw path parameters by placeholder name. */
+  readonly path: ReadonlyMap<string, string>;
+  readonly request: HttpRequest;
+}
+
+export interface UnparsedRequest {
+  readonly head: Pick<HttpHead, 'header' | 'room' | 'remote' | 'context'>;
+  readonly isLarge: boolean;
+  parse(): ParsedRequest | Promise<ParsedRequest>;
+}
 
 /** @throws KvError, HttpProblem */
 export async function runRoute(
   door: RouteDependencies,
-  { route, path }: FoundRoute,
-  request: HttpRequest,
+  route: Route,
+  { head, isLarge, parse }: UnparsedRequest,
   response: HttpResponse,
 ): Promise<void> {
-  const base = {
-    room: request.room,
-    caller: callerOf(door.name ?? 'rest', request.remote),
-    request: request.context,
-  };
-  const options = route.authenticates ? base : await callOptionsOf(door.service, request, base);
-  const id = writeIdFromHeader(request, route.isKeyed === true, door.limits);
-  await route.run({ door, path, request, answer: response, options, id });
+  const base = { room: head.room, caller: callerOf(door.name ?? 'rest', head.remote), request: head.context };
+  const options: CallOptions = route.authenticates ? base : await callOptionsOf(door.service, head, base);
+  if (isLarge) await requireLogin(door.service, options);
+  try {
+    const parsed = parse();
+    const { path, request } = parsed instanceof Promise ? await parsed : parsed;
+    const id = writeIdFromHeader(request, route.isKeyed === true, door.limits);
+    await route.run({ door, path, request, answer: response, options, id });
+  } catch (error) {
+    // Some reads are open to all. Every other route tells a caller without a login nothing but that.
+    const needsLogin = route.method !== 'GET' && route.method !== 'HEAD' && !route.authenticates;
+    if (needsLogin && INPUT_STATUSES.includes(problemOf(error).status))
+      await requireLogin(door.service, options);
+    throw error;
+  }
 }

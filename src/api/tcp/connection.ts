@@ -31,11 +31,13 @@ import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
 import type { GetResponse } from '../../wire/messages/messages.ts';
 import { CLOSING } from '../reconnect_queue.ts';
+import type { RequestBudget } from '../request_budget.ts';
 import { tracedRequest } from '../request_contexts.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import { ClientLiveness } from './client_liveness.ts';
 import { ConnectionOutput } from './connection_output.ts';
 import { acceptHello, maxRunning, writeWelcomeFrame } from './greeting.ts';
+import { LargeFrames } from './large_frames.ts';
 import { handleAdmin, handleGet, handleWrite } from './requests.ts';
 import { oversizeError, slowReaderError } from './response_errors.ts';
 import type { DoorStream, StreamOutput } from './stream_output.ts';
@@ -44,12 +46,18 @@ import { streamOpenerFor } from './streams.ts';
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
 
+type ResultWriter<T> = (out: ByteWriter, result: T) => void;
+
+const writeResult: ResultWriter<CommandResult> = (out, result) => encodeResult(result, out);
+const callWriter: ResultWriter<(out: ByteWriter) => void> = (out, write) => write(out);
+
 export interface ConnectionContext {
   readonly service: Service;
   readonly config: DoorConfig;
   readonly limits: Limits;
   readonly ports: Ports;
   readonly answers: ResponseBudget;
+  readonly requests: RequestBudget;
   readonly door: DoorName;
   readonly handshakeTimeoutMs: number;
   readonly traces?: boolean | undefined;
@@ -69,6 +77,7 @@ export class DoorConnection implements StreamOutput {
   private readonly output: ConnectionOutput;
   private readonly socket: ByteStream;
   private readonly frames = new FrameReader(MAX_HELLO_BYTES);
+  private readonly largeFrames: LargeFrames;
   private readonly reader = new ByteReader(new Uint8Array(0));
   private readonly streams = new Map<number, DoorStream>();
   private readonly flushLater = () => this.endTurn();
@@ -95,6 +104,7 @@ export class DoorConnection implements StreamOutput {
     this.answers = context.answers.connect(socket.remoteAddress, (reason) => this.destroy(reason));
     this.output = new ConnectionOutput(socket, this.answers, context.config.maxQueuedBytesPerConnection);
     this.out = this.output.frames;
+    this.largeFrames = new LargeFrames(this.frames, context.service, context.requests, this);
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
     socket.on('data', (chunk) => this.onData(chunk));
     socket.on('drain', () => {
@@ -187,6 +197,7 @@ export class DoorConnection implements StreamOutput {
 
   private abandon(): void {
     this.closed = true;
+    this.largeFrames.close();
     for (const stream of this.streams.values()) stream.abandon();
     this.streams.clear();
   }
@@ -209,10 +220,11 @@ export class DoorConnection implements StreamOutput {
       for (;;) {
         blocked = this.running >= maxRequests || !this.output.flushIfFull();
         if (blocked || this.closed || !this.frames.next()) break;
-        this.handleFrame(this.frames.opcode, this.frames.requestId);
+        this.startFrame(this.frames.opcode, this.frames.requestId);
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
         if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
       }
+      if (!blocked && !this.closed) this.largeFrames.onIncomplete();
     } catch (error) {
       this.fail(asKvError(error));
     }
@@ -226,37 +238,35 @@ export class DoorConnection implements StreamOutput {
     this.output.flush();
   }
 
-  /** An exception here closes the connection. Per-request errors are sent as responses instead. */
-  private handleFrame(opcode: number, requestId: number): void {
+  private startFrame(opcode: number, requestId: number): void {
+    const large = this.largeFrames.onComplete();
+    let running: Promise<void> | undefined;
+    try {
+      if (large?.refusal === undefined) running = this.handleFrame(opcode, requestId);
+      else
+        this.respondLater(
+          requestId,
+          large.refusal.then((error) => Promise.reject(error)),
+          callWriter,
+        );
+    } finally {
+      if (large !== undefined) void Promise.resolve(running).then(() => large.reservation.release());
+    }
+  }
+
+  /** An exception here closes the connection. Returns a promise if the request is still running. */
+  private handleFrame(opcode: number, requestId: number): Promise<void> | undefined {
     const reader = this.frames.payload(this.reader);
     if (!this.hasHello) {
       if (opcode !== OPCODE.HELLO) throw new KvError('PROTOCOL', 'the first frame must be HELLO');
       this.handleHello(reader);
-      return;
-    }
-    switch (opcode) {
-      case OPCODE.GET:
-        return this.get(requestId, reader);
-      case OPCODE.WRITE:
-        return this.write(requestId, reader);
-      case OPCODE.PING:
-        return this.writePong(requestId);
-      case OPCODE.PONG:
-        return;
-      case OPCODE.TRACE:
-        this.request = tracedRequest(readTrace(reader));
-        return;
-      case OPCODE.CANCEL:
-        this.streams.get(requestId)?.end(undefined);
-        return;
-      case OPCODE.CREDIT:
-        this.streams.get(requestId)?.grant(reader.varint());
-        return;
-      case OPCODE.HELLO:
-        throw new KvError('PROTOCOL', 'HELLO was said before');
-      default:
-        this.handleOther(opcode, requestId, reader);
-    }
+    } else if (opcode === OPCODE.PING) this.writePong(requestId);
+    else if (opcode === OPCODE.TRACE) this.request = tracedRequest(readTrace(reader));
+    else if (opcode === OPCODE.CANCEL) this.streams.get(requestId)?.end(undefined);
+    else if (opcode === OPCODE.CREDIT) this.streams.get(requestId)?.grant(reader.varint());
+    else if (opcode === OPCODE.HELLO) throw new KvError('PROTOCOL', 'HELLO was said before');
+    else if (opcode !== OPCODE.PONG) return this.handleRequest(opcode, requestId, reader);
+    return undefined;
   }
 
   private handleHello(reader: ByteReader): void {
@@ -275,117 +285,86 @@ export class DoorConnection implements StreamOutput {
     endFrame(this.out, start);
   }
 
-  private get(requestId: number, reader: ByteReader): void {
+  /** The boundary of a request: whatever it throws becomes its response. */
+  private handleRequest(opcode: number, requestId: number, reader: ByteReader): Promise<void> | undefined {
+    const { service } = this.context;
     try {
       if (this.drainError !== undefined) throw this.drainError;
-      const response = handleGet(this.context.service, reader, this);
-      if (response instanceof Promise) {
-        this.running++;
-        response.then(
-          (resolved) => {
-            this.running--;
-            this.sendGetResult(requestId, resolved);
-          },
-          (error) => this.failRequest(requestId, error),
-        );
-      } else {
-        this.sendGetResult(requestId, response);
+      if (opcode === OPCODE.WRITE)
+        return this.respondLater(requestId, handleWrite(service, reader, this), writeResult, true);
+      if (opcode === OPCODE.GET) {
+        const response = handleGet(service, reader, this);
+        if (response instanceof Promise) return this.respondLater(requestId, response, this.writeGet);
+        this.respond(requestId, response, this.writeGet, false);
+        return undefined;
       }
+      const openStream = streamOpenerFor(opcode);
+      if (openStream === undefined) {
+        const pending = handleAdmin(service, opcode, reader, this, this.socket.localAddress);
+        return this.respondLater(requestId, pending, callWriter);
+      }
+      if (this.streams.has(requestId))
+        throw new KvError('PROTOCOL', `request ${requestId} is a stream that has not ended`);
+      const limit = this.context.config.maxRequestsPerConnection;
+      if (this.streams.size >= limit)
+        throw new KvError('OVERLOADED', `all ${limit} streams of this connection are in use`);
+      this.startStream(requestId, openStream(this, requestId, reader));
     } catch (error) {
       this.writeError(OPCODE.ERROR, requestId, asKvError(error));
     }
+    return undefined;
   }
 
-  private sendGetResult(requestId: number, response: GetResponse): void {
-    if (this.closed) return;
-    if (this.output.queuedBytes >= 2 * this.context.config.maxQueuedBytesPerConnection) {
-      this.writeError(OPCODE.ERROR, requestId, slowReaderError());
-    } else {
-      const start = beginFrame(this.out, OPCODE.RESULT, requestId);
-      try {
-        writeGetResponse(this.out, response);
-        this.endResponse(start, requestId, false);
-      } catch (error) {
-        this.replaceWithError(start, requestId, asKvError(error));
-      }
-    }
-    this.flushSoon();
-  }
-
-  private write(requestId: number, reader: ByteReader): void {
+  private startStream(requestId: number, stream: DoorStream): void {
+    this.streams.set(requestId, stream);
     try {
-      if (this.drainError !== undefined) throw this.drainError;
-      const result = handleWrite(this.context.service, reader, this);
-      this.running++;
-      result.then(
-        (done) => this.sendWriteResult(requestId, done),
-        (error) => this.failRequest(requestId, error),
-      );
+      stream.start();
     } catch (error) {
-      this.writeError(OPCODE.ERROR, requestId, asKvError(error));
+      stream.end(asKvError(error));
     }
   }
 
-  private sendWriteResult(requestId: number, result: CommandResult): void {
-    this.running--;
+  private readonly writeGet: ResultWriter<GetResponse> = (out, response) => {
+    if (this.output.queuedBytes >= 2 * this.context.config.maxQueuedBytesPerConnection)
+      throw slowReaderError();
+    writeGetResponse(out, response);
+  };
+
+  /** The returned promise never rejects. */
+  private respondLater<T>(
+    requestId: number,
+    pending: Promise<T>,
+    write: ResultWriter<T>,
+    maybeApplied = false,
+  ): Promise<void> {
+    this.running++;
+    return pending.then(
+      (result) => {
+        this.running--;
+        this.respond(requestId, result, write, maybeApplied);
+      },
+      (error) => {
+        this.running--;
+        if (this.closed) return;
+        this.writeError(OPCODE.ERROR, requestId, asKvError(error));
+        this.flushSoon();
+      },
+    );
+  }
+
+  private respond<T>(requestId: number, result: T, write: ResultWriter<T>, maybeApplied: boolean): void {
     if (this.closed) return;
     const start = beginFrame(this.out, OPCODE.RESULT, requestId);
     try {
-      encodeResult(result, this.out);
-      this.endResponse(start, requestId, true);
-    } catch (error) {
-      this.replaceWithError(
-        start,
-        requestId,
-        new KvError('INTERNAL', asKvError(error).message, { maybeApplied: true }),
-      );
+      write(this.out, result);
+      if (this.endStreamFrame(start) === undefined)
+        this.writeError(OPCODE.ERROR, requestId, oversizeError(this.clientMaxFrameBytes, maybeApplied));
+    } catch (cause) {
+      const error = asKvError(cause);
+      this.out.truncate(start);
+      const reported = maybeApplied ? new KvError('INTERNAL', error.message, { maybeApplied }) : error;
+      this.writeError(OPCODE.ERROR, requestId, reported);
     }
-    this.flushSoon();
-  }
-
-  private handleOther(opcode: number, requestId: number, reader: ByteReader): void {
-    try {
-      if (this.drainError !== undefined) throw this.drainError;
-      const openStream = streamOpenerFor(opcode);
-      if (openStream !== undefined) {
-        if (this.streams.has(requestId)) {
-          throw new KvError('PROTOCOL', `request ${requestId} is a stream that has not ended`);
-        }
-        const limit = this.context.config.maxRequestsPerConnection;
-        if (this.streams.size >= limit) {
-          throw new KvError('OVERLOADED', `all ${limit} streams of this connection are in use`);
-        }
-        const stream = openStream(this, requestId, reader);
-        this.streams.set(requestId, stream);
-        stream.start();
-        return;
-      }
-      const pending = handleAdmin(this.context.service, opcode, reader, this, this.socket.localAddress);
-      this.running++;
-      pending.then(
-        (write) => {
-          this.running--;
-          if (this.closed) return;
-          const start = beginFrame(this.out, OPCODE.RESULT, requestId);
-          try {
-            write(this.out);
-            this.endResponse(start, requestId, false);
-          } catch (error) {
-            this.replaceWithError(start, requestId, asKvError(error));
-          }
-          this.flushSoon();
-        },
-        (error) => this.failRequest(requestId, error),
-      );
-    } catch (error) {
-      this.writeError(OPCODE.ERROR, requestId, asKvError(error));
-    }
-  }
-
-  private failRequest(requestId: number, error: unknown): void {
-    this.running--;
-    if (this.closed) return;
-    this.writeError(OPCODE.ERROR, requestId, asKvError(error));
     this.flushSoon();
   }
 
@@ -398,17 +377,6 @@ export class DoorConnection implements StreamOutput {
     if (sizeBytes + FRAME_HEADER_BYTES <= this.clientMaxFrameBytes) return sizeBytes;
     this.out.truncate(start);
     return undefined;
-  }
-
-  /** Finishes a response frame, or replaces it with an error if it exceeds the client's limit. */
-  private endResponse(start: number, requestId: number, maybeApplied: boolean): void {
-    if (this.endStreamFrame(start) !== undefined) return;
-    this.writeError(OPCODE.ERROR, requestId, oversizeError(this.clientMaxFrameBytes, maybeApplied));
-  }
-
-  private replaceWithError(start: number, requestId: number, error: KvError): void {
-    this.out.truncate(start);
-    this.writeError(OPCODE.ERROR, requestId, error);
   }
 
   writeError(opcode: number, requestId: number, error: KvError): void {

@@ -23,6 +23,7 @@ import { encodeError } from '../../wire/error_codec.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
 import { type ClientLimit, RejectionLog } from '../rejection_log.ts';
+import { RequestBudget } from '../request_budget.ts';
 import { ResponseBudget } from '../response_budget.ts';
 import { type ConnectionContext, DoorConnection } from './connection.ts';
 
@@ -50,6 +51,8 @@ export interface TcpDoorOptions {
   readonly bounds?: RejectionLog | undefined;
   /** The response memory budget shared with other doors. Default: a separate one for this door. */
   readonly answers?: ResponseBudget | undefined;
+  /** The request memory budget shared with other doors. Default: a separate one for this door. */
+  readonly requests?: RequestBudget | undefined;
   /** Advertises that clients may send a trace context with their requests. */
   readonly traces?: boolean | undefined;
   /** Timeout for a client's HELLO. */
@@ -104,6 +107,7 @@ class Door implements TcpDoor {
       ports: options.ports,
       answers:
         options.answers ?? new ResponseBudget({ ...options, limitBytes: options.config.maxQueuedBytes }),
+      requests: options.requests ?? new RequestBudget(8 * options.config.maxFrameBytes),
       door: options.door ?? 'kvorum',
       handshakeTimeoutMs: options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS,
       traces: options.traces,

@@ -41,6 +41,8 @@ export class KnownOptions<T extends object = object> {
   readonly #rules: ReadonlyMap<string, ValueRule>;
   /** In the order of `names`. */
   readonly #ruleList: readonly ValueRule[];
+  /** Names found to be harmless. Every operation of a batch may repeat one, and the search is slow. */
+  #ignored: Set<string> | undefined;
 
   /**
    * @param call The call's name in messages.
@@ -72,15 +74,19 @@ export class KnownOptions<T extends object = object> {
   checkName(name: string, value: unknown, strict: boolean | undefined): void {
     if (value === undefined || this.#rules.has(name)) return;
     if (value === false && OFF_BY_DEFAULT.includes(name)) return;
-    const synonyms = synonymsOf(name);
+    const shown = JSON.stringify(name.slice(0, MAX_NAME_LENGTH)).slice(1, -1);
+    if (!strict && this.#ignored?.has(shown)) return;
+    const synonyms = synonymsOf(shown);
     const meant =
       synonyms?.words.find((word) => this.#rules.has(word)) ??
-      (name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(name, this.names));
-    const shown = JSON.stringify(name.slice(0, MAX_NAME_LENGTH)).slice(1, -1);
+      (name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(shown, this.names));
     const problem = `${this.#call} knows no ${shown}`;
     if (meant !== undefined) throw invalidArgument(`${problem}: ${meant} is meant${HINTS[meant] ?? ''}`);
-    if (synonyms === undefined && !strict) warnOnce(shown, problem);
-    else {
+    if (synonyms === undefined && !strict) {
+      warnOnce(shown, problem);
+      if (this.#ignored === undefined || this.#ignored.size >= MAX_WARNED_NAMES) this.#ignored = new Set();
+      this.#ignored.add(shown);
+    } else {
       const remedy = synonyms?.remedy === undefined ? '' : `; ${synonyms.remedy}`;
       throw invalidArgument(`${problem}, allowed: ${this.names.join(', ') || 'none'}${remedy}`);
     }

@@ -123,6 +123,16 @@ export class NodeAuthService implements AuthService {
     return { user: commonName, generation: user.generation, expiresAtMs: 0 };
   }
 
+  isEnforced(): boolean {
+    return this.#options.gate.auth.enabled;
+  }
+
+  async admit(options: CallOptions): Promise<void> {
+    const { gate, barrier } = this.#options;
+    await barrier(options);
+    if (gate.auth.enabled) gate.userOf(options.identity);
+  }
+
   async change(request: AuthRequest, options: CallOptions = {}): Promise<void> {
     await this.#options.barrier(options);
     this.#options.gate.checkChange(options.identity, request);

@@ -16,6 +16,7 @@ import type { MaybePromise } from '../../record.ts';
 import { type Identity, INTERNAL_IDENTITY } from '../../security/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
+import { maxCommandItems } from '../../wire/bytes/request_size.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
@@ -93,7 +94,9 @@ export class CommandSubmitter {
     command: Extract<Command, { id: unknown }>,
   ): Promise<CommandResult> {
     const identity = submission.call?.identity;
-    if (await this.#options.features.allows('writeFingerprints'))
+    const { gate, features } = this.#options;
+    // A caller who will be denied must not raise the feature level.
+    if (gate.mayAccess(identity, command) && (await features.allows('writeFingerprints')))
       return this.#authorize(submission, identity);
     const decoded = { ...command, id: { ...command.id, fingerprint: undefined } };
     return this.#authorize({ ...submission, decoded, bytes: encodeCommand(decoded) }, identity);
@@ -159,7 +162,7 @@ export class CommandSubmitter {
   ): Submission {
     return {
       bytes,
-      decoded: decoded ?? decodeCommand(bytes),
+      decoded: decoded ?? decodeCommand(bytes, 0, bytes.length, maxCommandItems(this.#options.config.limits)),
       borrowed,
       call,
       deadlineMs: this.#options.deadline(call),

@@ -122,6 +122,7 @@ export interface KvServiceOptions {
 export class KvService implements LocalService {
   readonly auth: AuthService;
   readonly leases: NodeLeaseService;
+  readonly mayAccess: AuthGate['mayAccess'];
   readonly #gate: AuthGate;
   readonly #submitter: CommandSubmitter;
   readonly #members: MembershipCalls;
@@ -149,6 +150,7 @@ export class KvService implements LocalService {
     });
     const barrier = (): Promise<void> => reads.readBarrier();
     this.#gate = gate;
+    this.mayAccess = gate.mayAccess;
     this.#reads = reads;
     const serviceOptions = {
       ...options,

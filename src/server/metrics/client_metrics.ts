@@ -2,17 +2,19 @@
 
 import type { ClientTraffic } from '../../api/client_traffic.ts';
 import type { RejectionLog } from '../../api/rejection_log.ts';
+import type { RequestBudget } from '../../api/request_budget.ts';
 import type { ResponseBudget } from '../../api/response_budget.ts';
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
 
 export interface ClientMetricSources {
   readonly traffic: ClientTraffic;
   readonly responseBudget: ResponseBudget;
+  readonly requests: RequestBudget;
   readonly bounds: RejectionLog;
 }
 
 export function addClientMetrics(metrics: Metrics, sources: ClientMetricSources): void {
-  const { traffic, responseBudget, bounds } = sources;
+  const { traffic, responseBudget, requests, bounds } = sources;
   const protocols = Object.entries(traffic.protocols);
   const byProtocol = (read: (one: (typeof protocols)[number][1]) => number): Sample<number>[] =>
     protocols.map(([protocol, one]) => ({ labels: { protocol }, value: read(one) }));
@@ -32,6 +34,11 @@ export function addClientMetrics(metrics: Metrics, sources: ClientMetricSources)
     'kvorum_client_refusals_total',
     'How often a connection or a stream of a client was refused, by what refused it.',
     () => Object.entries(bounds.counts).map(([limit, value]) => ({ labels: { limit }, value })),
+  );
+  metrics.gauge(
+    'kvorum_requests_held_bytes',
+    'Memory of requests that are arriving, and of large ones that are running.',
+    () => requests.heldBytes,
   );
   metrics.gauge(
     'kvorum_answers_held_bytes',

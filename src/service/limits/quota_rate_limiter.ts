@@ -9,14 +9,16 @@
  * - There is at most one bucket per quota.
  * - An unchanged quota keeps its bucket when other quotas change.
  * - Requests are not inspected if no quota has a rate limit.
+ * - A request that will be denied takes no token and learns nothing of a quota.
  */
 
 import { KvError } from '../../errors.ts';
-import type { Command, Operation } from '../../kv/model/command.ts';
+import type { Operation, PlainCommand } from '../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { PrefixIndex } from '../../kv/prefix_index.ts';
 import { formatPrefix, type QuotaState } from '../../kv/quotas.ts';
 import type { Clock } from '../../ports.ts';
+import type { Identity } from '../../security/identity.ts';
 import { writtenCommand } from '../written_command.ts';
 
 interface Bucket {
@@ -32,18 +34,25 @@ export interface RateLimitedCall {
   readonly operation: string;
   /** The call's first argument. */
   readonly request: unknown;
+  readonly identity?: Identity | undefined;
 }
+
+/** A write, or a read of `key` or of [key, end). */
+export type Access = PlainCommand | { readonly key: Uint8Array; readonly end: Uint8Array | undefined };
+export type MayAccess = (identity: Identity | undefined, access: Access) => boolean;
 
 export class QuotaRateLimiter {
   readonly #activeQuotas: () => readonly QuotaState[];
   readonly #clock: Clock;
+  readonly #mayAccess: MayAccess;
   #quotas: readonly QuotaState[] = [];
   #buckets = new PrefixIndex<Bucket>([]);
 
   /** @param inForce Returns the active quotas, as a new array after every change (`QuotaService.inForce`). */
-  constructor(inForce: () => readonly QuotaState[], clock: Clock) {
+  constructor(inForce: () => readonly QuotaState[], clock: Clock, mayAccess: MayAccess) {
     this.#activeQuotas = inForce;
     this.#clock = clock;
+    this.#mayAccess = mayAccess;
   }
 
   /** @throws KvError RATE_LIMITED */
@@ -51,9 +60,13 @@ export class QuotaRateLimiter {
     const quotas = this.#activeQuotas();
     if (quotas !== this.#quotas) this.#rebuildBuckets(quotas);
     if (this.#buckets.entries.length === 0) return;
+    const access = accessOf(call);
+    if (access === undefined) return;
     const matched = new Set<Bucket>();
-    this.#matchCall(call, matched);
-    if (matched.size === 0) return;
+    if (!('type' in access)) this.#matchKeys(access.key, access.end, matched);
+    else if (access.type === 'write') this.#matchOperation(access.operation, matched);
+    else if (access.type === 'txn') this.#matchOperation(access, matched);
+    if (matched.size === 0 || !this.#mayAccess(call.identity, access)) return;
     const nowMs = this.#clock.monotonicMs();
     for (const bucket of matched) {
       const { perSecond, prefix } = bucket;
@@ -81,28 +94,6 @@ export class QuotaRateLimiter {
     this.#quotas = quotas;
   }
 
-  #matchCall(call: RateLimitedCall, matched: Set<Bucket>): void {
-    const { operation, request } = call;
-    if (operation === 'write') {
-      const command = writtenCommand(call);
-      if (command !== undefined) this.#matchCommand(command, matched);
-    } else if (
-      operation === 'get' ||
-      operation === 'scan' ||
-      operation === 'range' ||
-      operation === 'watch'
-    ) {
-      const { start, key = start, end } = requestKeysOf(request);
-      if (key !== undefined)
-        this.#matchKeys(key, operation === 'scan' ? (end ?? USER_SPACE_END) : end, matched);
-    }
-  }
-
-  #matchCommand(command: Command, matched: Set<Bucket>): void {
-    if (command.type === 'write') this.#matchOperation(command.operation, matched);
-    else if (command.type === 'txn') this.#matchOperation({ ...command, type: 'txn' }, matched);
-  }
-
   #matchOperation(operation: Operation, matched: Set<Bucket>): void {
     if (operation.type === 'txn') {
       for (const { key, end } of operation.compares) this.#matchKeys(key, end, matched);
@@ -119,6 +110,18 @@ export class QuotaRateLimiter {
     else
       for (let one = this.#buckets.longestMatch(key); one !== undefined; one = one.parent) matched.add(one);
   }
+}
+
+function accessOf(call: RateLimitedCall): Access | undefined {
+  const { operation, request } = call;
+  if (operation === 'write') {
+    const command = writtenCommand(call);
+    return command?.type === 'asUser' ? undefined : command;
+  }
+  if (operation !== 'get' && operation !== 'scan' && operation !== 'range' && operation !== 'watch')
+    return undefined;
+  const { start, key = start, end } = requestKeysOf(request);
+  return key && { key, end: operation === 'scan' ? (end ?? USER_SPACE_END) : end };
 }
 
 interface RequestKeys {

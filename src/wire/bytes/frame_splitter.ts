@@ -27,6 +27,8 @@ export class FrameSplitter {
   #lengthBytes = 0;
   #partial: Uint8Array = EMPTY;
   #partialBytes = 0;
+  /** If true, the rest of the incomplete frame is counted but not kept. */
+  #truncated = false;
 
   /**
    * @param checkLength Throws to reject a frame.
@@ -57,11 +59,17 @@ export class FrameSplitter {
       this.start = this.#at;
       this.#at += length;
     } else if (!this.#assemble(length)) return false;
-    this.end = this.start + length;
+    this.end = Math.min(this.start + length, this.bytes.length);
     this.unreadBytes -= LENGTH_BYTES + length;
     this.#length = 0;
     this.#lengthBytes = 0;
     return true;
+  }
+
+  /** Cuts the incomplete frame down to its first bytes, which `next` returns once the rest has passed. */
+  truncate(keptBytes: number): void {
+    this.#partial = new Uint8Array(this.#partial.subarray(0, keptBytes));
+    this.#truncated = true;
   }
 
   #hasBytes(): boolean {
@@ -78,12 +86,12 @@ export class FrameSplitter {
       if (!this.#hasBytes()) return false;
       const piece = this.#chunk.subarray(this.#at, this.#at + length - this.#partialBytes);
       const neededBytes = this.#partialBytes + piece.length;
-      if (neededBytes > this.#partial.length) {
+      if (!this.#truncated && neededBytes > this.#partial.length) {
         const larger = Buffer.allocUnsafe(this.#trustsLengths ? length : Math.min(length, 2 * neededBytes));
         larger.set(this.#partial);
         this.#partial = larger;
       }
-      this.#partial.set(piece, this.#partialBytes);
+      if (!this.#truncated) this.#partial.set(piece, this.#partialBytes);
       this.#partialBytes = neededBytes;
       this.#at += piece.length;
     }
@@ -91,6 +99,7 @@ export class FrameSplitter {
     this.start = 0;
     this.#partial = EMPTY;
     this.#partialBytes = 0;
+    this.#truncated = false;
     return true;
   }
 }

@@ -13,6 +13,7 @@
 
 import { KvError } from '../../errors.ts';
 import { copyBytes } from '../../foundation/copy_bytes.ts';
+import { tooManyValues } from './request_size.ts';
 
 const TWO_32 = 0x1_0000_0000;
 /** Longest varint of a safe integer: ceil(53 / 7) bytes. */
@@ -62,6 +63,8 @@ export class ByteReader {
   bytes: Uint8Array;
   offset: number;
   end: number;
+  /** If set, how many more items `count` allows. */
+  itemsLeft: number | undefined = undefined;
   /** `bytes.buffer` and `bytes.byteOffset`, cached because those getters are slow. */
   private buffer: ArrayBufferLike | undefined = undefined;
   private byteOffset = 0;
@@ -155,6 +158,9 @@ export class ByteReader {
   count(minItemBytes: number): number {
     const value = this.varint();
     if (value * minItemBytes > this.end - this.offset) throw malformed(`${value} items announced, cut off`);
+    if (this.itemsLeft === undefined) return value;
+    this.itemsLeft -= value;
+    if (this.itemsLeft < 0) throw tooManyValues();
     return value;
   }
 

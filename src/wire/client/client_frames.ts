@@ -106,6 +106,16 @@ export class FrameReader {
     return this.splitter.unreadBytes;
   }
 
+  /** The size of the current frame, excluding the length field. */
+  get sizeBytes(): number {
+    return this.splitter.end - this.splitter.start;
+  }
+
+  /** Keeps only the header of the incomplete frame. REQUIRES: its header has arrived. */
+  dropPayload(): void {
+    this.splitter.truncate(FRAME_HEADER_BYTES - LENGTH_BYTES);
+  }
+
   /** Sets the size limit for later frames, excluding the length field. */
   setLimit(maxFrameBytes: number): void {
     this.maxFrameBytes = maxFrameBytes;

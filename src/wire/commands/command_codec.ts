@@ -122,10 +122,12 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
 
 /**
  * Decodes the command in [offset, end) of `bytes`. Keys and values are views.
- * @throws KvError UNSUPPORTED_VERSION, UNSUPPORTED (unknown kind or operation) or PROTOCOL (malformed).
+ * @param maxItems Required for a client's bytes: see request_size.ts.
+ * @throws KvError UNSUPPORTED_VERSION, UNSUPPORTED (unknown kind or operation), PROTOCOL, TOO_MANY_OPERATIONS
  */
-export function decodeCommand(bytes: Uint8Array, offset = 0, end: number = bytes.length): Command {
+export function decodeCommand(bytes: Uint8Array, offset = 0, end = bytes.length, maxItems?: number): Command {
   const reader = new ByteReader(bytes, offset, end);
+  reader.itemsLeft = maxItems;
   const version = reader.u8();
   if (version !== COMMAND_VERSION) {
     throw new KvError(
@@ -159,7 +161,7 @@ function readAsUser(reader: ByteReader): Command {
   const { bytes, offset, end } = reader;
   // Check before recursing, so that deeply nested input cannot overflow the stack.
   if (end - offset >= 2 && bytes[offset + 1] === KIND_AS_USER) throw malformed('a user within a user');
-  const command = decodeCommand(bytes, offset, end);
+  const command = decodeCommand(bytes, offset, end, reader.itemsLeft);
   if (command.type === 'asUser') throw malformed('a user within a user');
   return { type: 'asUser', user, generation, command };
 }

@@ -2,9 +2,9 @@
 import { gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { ByteBudget } from '../../../src/api/byte_budget.ts';
 import { MessageAssembler } from '../../../src/api/grpc/message_assembler.ts';
 import { CODE, encodeMessage, GrpcError, timeoutMsOf } from '../../../src/api/grpc/status.ts';
+import { RequestBudget } from '../../../src/api/request_budget.ts';
 import { test } from '../../suite.ts';
 
 function framed(message: Uint8Array, compressed = 0): Buffer {
@@ -28,34 +28,36 @@ test('messages come out whole and in order, however the bytes are cut, and nothi
   const messages = fc.array(fc.uint8Array({ maxLength: 40 }), { maxLength: 8 });
   fc.assert(
     fc.property(messages, fc.array(fc.nat({ max: 30 }), { minLength: 1, maxLength: 20 }), (sent, sizes) => {
-      const budget = new ByteBudget(10_000);
+      const budget = new RequestBudget(0, 10_000);
       const assembler = new MessageAssembler(100, budget, false);
       const all = Buffer.concat(sent.map((message) => framed(message)));
       const got: number[][] = [];
       for (let at = 0, i = 0; at < all.length; i++) {
         const size = Math.max(1, sizes[i % sizes.length]!);
-        assembler.push(Buffer.from(all.subarray(at, at + size)), (message) => got.push([...message]));
+        assembler.push(Buffer.from(all.subarray(at, at + size)), (message) =>
+          got.push([...(message as Buffer)]),
+        );
         at += size;
       }
       assert.equal(
         got,
         sent.map((message) => [...message]),
       );
-      assert.is(assembler.isPartial, false);
-      assert.is(budget.used, 0);
+      assert.is(assembler.bufferedBytes, 0);
+      assert.is(budget.heldBytes, 0);
     }),
     { numRuns: 1_000 },
   );
 });
 
 test('a message that is too long is refused by its length, before its bytes are there', () => {
-  const assembler = new MessageAssembler(100, new ByteBudget(1_000), false);
+  const assembler = new MessageAssembler(100, new RequestBudget(0, 1_000), false);
   const long = framed(Buffer.alloc(101)).subarray(0, 5);
   assert.is(
     codeOf(() => assembler.push(long, () => undefined)),
     CODE.RESOURCE_EXHAUSTED,
   );
-  const parts = new MessageAssembler(100, new ByteBudget(1_000), false);
+  const parts = new MessageAssembler(100, new RequestBudget(0, 1_000), false);
   parts.push(long.subarray(0, 3), () => undefined);
   assert.is(
     codeOf(() => parts.push(long.subarray(3), () => undefined)),
@@ -64,7 +66,7 @@ test('a message that is too long is refused by its length, before its bytes are 
 });
 
 test('what unfinished messages hold is bounded for all together, and given back', () => {
-  const budget = new ByteBudget(100);
+  const budget = new RequestBudget(0, 100);
   const one = new MessageAssembler(1_000, budget, false);
   const other = new MessageAssembler(1_000, budget, false);
   const begun = framed(Buffer.alloc(500)).subarray(0, 60);
@@ -75,18 +77,18 @@ test('what unfinished messages hold is bounded for all together, and given back'
   );
   one.release();
   other.push(begun, () => undefined);
-  assert.is(budget.used, 60);
+  assert.is(budget.heldBytes, 60);
 });
 
 test('gzip: taken where it was announced, refused elsewhere, bounded, and damaged data is told', () => {
   const text = Buffer.from('hello '.repeat(10));
   const got: string[] = [];
-  const gzip = new MessageAssembler(100, new ByteBudget(1_000), true);
+  const gzip = new MessageAssembler(100, new RequestBudget(0, 1_000), true);
   gzip.push(Buffer.concat([framed(gzipSync(text), 1), framed(text)]), (message) => got.push(String(message)));
   assert.equal(got, [String(text), String(text)]);
   const bomb = framed(gzipSync(Buffer.alloc(1_000_000)), 1);
   assert.is(bomb.length > 100, true);
-  const roomy = new MessageAssembler(2_000, new ByteBudget(10_000), true);
+  const roomy = new MessageAssembler(2_000, new RequestBudget(0, 10_000), true);
   assert.is(
     codeOf(() => roomy.push(bomb, () => undefined)),
     CODE.RESOURCE_EXHAUSTED,
@@ -99,7 +101,7 @@ test('gzip: taken where it was announced, refused elsewhere, bounded, and damage
     codeOf(() => gzip.push(framed(text, 2), () => undefined)),
     CODE.INTERNAL,
   );
-  const plain = new MessageAssembler(100, new ByteBudget(1_000), false);
+  const plain = new MessageAssembler(100, new RequestBudget(0, 1_000), false);
   assert.is(
     codeOf(() => plain.push(framed(gzipSync(text), 1), () => undefined)),
     CODE.INTERNAL,

@@ -1,10 +1,12 @@
 /** Sends requests to the REST routes and the JSON gateway of a world, without sockets. */
+
 import { gateway } from '../../../src/api/grpc/gateway/gateway.ts';
 import { etcdMethods } from '../../../src/api/grpc/services/methods.ts';
 import { type HttpResponse, splitUrl } from '../../../src/api/http/exchange.ts';
 import { restDoor } from '../../../src/api/rest/rest_door.ts';
 import { KvError } from '../../../src/errors.ts';
 import { realPorts } from '../../../src/real_ports.ts';
+import { maxRequestValues } from '../../../src/wire/bytes/request_size.ts';
 import type { World } from './world.ts';
 
 export interface Sent {
@@ -20,7 +22,13 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
     throw error;
   };
   const methods = etcdMethods({ service, limits }, ports);
-  const others = gateway({ service, methods, strict: limits.strict, onError });
+  const others = gateway({
+    service,
+    methods,
+    strict: limits.strict,
+    onError,
+    maxValues: maxRequestValues(limits),
+  });
   const handler = restDoor({ service, limits, ports, others, onError });
   const hangUps: (() => void)[] = [];
   const send: Send = (method, url, { body = '', headers = {} } = {}) =>

@@ -174,13 +174,13 @@ test('the other JSON bodies refuse every word that they do not know', async () =
   }
 });
 
-test('a JSON call over NATS passes a field to its route or refuses it', () => {
+test('a JSON call over NATS passes a field to its route or refuses it', async () => {
   for (const [call, route] of ROUTE_BY_CALL) {
     for (const word of WORDS) {
       const message = { data: Buffer.from(JSON.stringify({ [word]: 'sample' })) } as unknown as BusMessage;
-      const convert = () => jsonRequest(route, message, undefined);
+      const convert = () => jsonRequest(route, message, undefined).parse();
       if (codeOfSync(convert) === 'INVALID_ARGUMENT') continue;
-      const { path, request } = convert();
+      const { path, request } = await convert();
       assert.match(`${[...path]} ${request.query} ${request.body}`, 'sample', `${word} of ${call}`);
     }
   }

@@ -11,8 +11,9 @@ import type { MaybePromise } from '../../../record.ts';
 import { type Caller, callerOf } from '../../../service/caller.ts';
 import type { RequestContext } from '../../../service/request_context.ts';
 import type { ResponseMemory, Service } from '../../../service/service.ts';
+import { measureJson } from '../../../wire/bytes/request_size.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';
-import type { HttpBodyStream, HttpHandler, HttpRequest, HttpResponse } from '../../http/exchange.ts';
+import type { HttpBodyStream, HttpHandler, HttpHead, HttpResponse } from '../../http/exchange.ts';
 import { ByteOutput } from '../../http2/byte_output.ts';
 import { LazySignal } from '../../lazy_signal.ts';
 import { NodeLifecycle } from '../../probes/node_lifecycle.ts';
@@ -22,6 +23,7 @@ import { LargeResponse, sendLargeJson } from '../large_response.ts';
 import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from '../method.ts';
 import { fromJson, toJson, type UnknownField, writeJson } from '../protobuf/json.ts';
 import type { GenericMessage } from '../protobuf/message_type.ts';
+import { admitCaller } from '../services/context/caller_identity.ts';
 import { ETCD_VERSION } from '../services/context/etcd_version.ts';
 import { CODE, type Code, type GrpcError } from '../status.ts';
 import { parseExactJson } from './exact_json.ts';
@@ -60,6 +62,8 @@ export interface GatewayOptions {
   readonly service: Service;
   /** Refuses unknown fields instead of warning of them. */
   readonly strict?: boolean | undefined;
+  /** The limit of values in a request. */
+  readonly maxValues: number;
   /** Returns the body of `/metrics` in the Prometheus text format. If absent, that path is not served. */
   readonly metrics?: (() => string) | undefined;
   /** The node's lifecycle state for health probes. Default: started. */
@@ -82,12 +86,28 @@ export function gateway(options: GatewayOptions): HttpHandler {
       if (method === undefined) return reply.send(404, TEXT_TYPE, 'Not Found\n');
       if (request.method !== 'POST') return reply.send(405, TEXT_TYPE, 'Method Not Allowed\n');
       for (const [name, value] of request.query) NO_PARAMETERS.checkName(name, value, options.strict);
-      if (method.kind === 'unary') callUnary(options, method, request, reply);
-      else callStream(options, method, request, reply);
+      const context = new JsonContext(request);
+      const { body } = request;
+      if (!(body instanceof Promise)) return call(options, method, context, body, reply);
+      admitCaller(options.service, context)
+        .then(async () => call(options, method, context, await body, reply))
+        .catch((error: unknown) => fail(options, reply, error));
     } catch (error) {
       fail(options, reply, error);
     }
   };
+}
+
+function call(
+  options: GatewayOptions,
+  method: Method,
+  context: JsonContext,
+  body: Buffer,
+  reply: HttpResponse,
+): void {
+  const messages = parseMessages(options, method, body);
+  if (method.kind === 'stream') new JsonStreamCall(options, method, context, reply).begin(messages);
+  else callUnary(options, method, messages[0] ?? fromJson(method.request, {}), context, reply);
 }
 
 function sendPage(options: GatewayOptions, reply: HttpResponse, page: MaybePromise<Page>): void {
@@ -99,7 +119,7 @@ function sendPage(options: GatewayOptions, reply: HttpResponse, page: MaybePromi
 function routePage(
   { service, metrics }: GatewayOptions,
   life: NodeLifecycle,
-  { method, path, query }: HttpRequest,
+  { method, path, query }: HttpHead,
 ): MaybePromise<Page> | undefined {
   if (method !== 'GET' && method !== 'HEAD') return undefined;
   switch (path) {
@@ -123,10 +143,10 @@ function routePage(
 function callUnary(
   options: GatewayOptions,
   method: UnaryMethod,
-  request: HttpRequest,
+  message: GenericMessage,
+  context: JsonContext,
   reply: HttpResponse,
 ): void {
-  const message = parseMessages(options, method, request.body)[0] ?? fromJson(method.request, {});
   const sendMessage = (response: object): void => {
     if (response instanceof LargeResponse) {
       sendLarge(options, method, response, reply);
@@ -138,11 +158,10 @@ function callUnary(
       fail(options, reply, error);
     }
   };
-  const context = new JsonContext(request);
   reply.onAborted(() => context.clientGone());
   reply.onGoingAway(() => context.closing());
   const result = method.handle(message, context);
-  if (result instanceof Promise) result.then(sendMessage, (error) => fail(options, reply, error));
+  if (result instanceof Promise) result.then(sendMessage).catch((error) => fail(options, reply, error));
   else sendMessage(result);
 }
 
@@ -177,17 +196,6 @@ function serializeBody(method: UnaryMethod, response: object): string | Buffer {
   return out.view();
 }
 
-function callStream(
-  options: GatewayOptions,
-  method: StreamMethod,
-  request: HttpRequest,
-  reply: HttpResponse,
-): void {
-  const messages = parseMessages(options, method, request.body);
-  const call = new JsonStreamCall(options, method, request, reply);
-  call.begin(messages);
-}
-
 class JsonStreamCall implements StreamCall<object> {
   readonly context: CallContext;
   readonly #options: GatewayOptions;
@@ -197,8 +205,8 @@ class JsonStreamCall implements StreamCall<object> {
   #handler: StreamHandler<GenericMessage> | undefined;
   #closed = false;
 
-  constructor(options: GatewayOptions, method: StreamMethod, request: HttpRequest, reply: HttpResponse) {
-    this.context = new JsonContext(request);
+  constructor(options: GatewayOptions, method: StreamMethod, context: CallContext, reply: HttpResponse) {
+    this.context = context;
     this.#options = options;
     this.#method = method;
     this.#reply = reply;
@@ -210,7 +218,13 @@ class JsonStreamCall implements StreamCall<object> {
 
   begin(messages: readonly GenericMessage[]): void {
     this.#reply.onAborted(() => this.#release());
-    this.#reply.onDrain(() => this.#handler?.onDrain());
+    this.#reply.onDrain(() => {
+      try {
+        this.#handler?.onDrain();
+      } catch (error) {
+        this.end(error);
+      }
+    });
     this.#reply.onGoingAway(() => this.end(etcdError('Stopped')));
     const handler = this.#method.open(this);
     if (this.#closed) {
@@ -260,12 +274,16 @@ class JsonStreamCall implements StreamCall<object> {
  * Parses a body that holds one JSON message, or one per line.
  * @throws KvError INVALID_ARGUMENT
  */
-function parseMessages({ strict }: GatewayOptions, method: Method, body: Buffer): GenericMessage[] {
+function parseMessages(
+  { strict, maxValues }: GatewayOptions,
+  method: Method,
+  body: Buffer,
+): GenericMessage[] {
+  measureJson(body, maxValues);
   const text = body.toString('utf8').trim();
   if (text === '') return [];
-  const values = parseJson(text) ?? text.split('\n').map((line) => parseJson(line));
+  const values = parseJson(text) ?? parseLines(text);
   const list = Array.isArray(values) ? values : [values];
-  if (list.includes(undefined)) throw new KvError('INVALID_ARGUMENT', 'the body is not JSON');
   if (list.length > (method.kind === 'unary' ? 1 : MAX_REQUESTS))
     throw new KvError('INVALID_ARGUMENT', 'too many messages in one request');
   let unknownFields = 0;
@@ -277,6 +295,15 @@ function parseMessages({ strict }: GatewayOptions, method: Method, body: Buffer)
     new KnownOptions(type.name, names).checkName(name, value, strict);
   };
   return list.map((value) => fromJson(method.request, value, onUnknown));
+}
+
+function parseLines(text: string): unknown[] {
+  // The caller rejects a list that exceeds the limit.
+  return text.split('\n', MAX_REQUESTS + 1).map((line) => {
+    const value = parseJson(line);
+    if (value === undefined) throw new KvError('INVALID_ARGUMENT', 'the body is not JSON');
+    return value;
+  });
 }
 
 /** Returns undefined if the text is not valid JSON. */
@@ -297,9 +324,9 @@ class JsonContext extends LazySignal implements CallContext {
   readonly caller: Caller;
   readonly room: ResponseMemory | undefined;
   readonly request: RequestContext | undefined;
-  readonly #request: HttpRequest;
+  readonly #request: HttpHead;
 
-  constructor(request: HttpRequest) {
+  constructor(request: HttpHead) {
     super();
     this.#request = request;
     this.reachedAt = request.reachedAt;

@@ -137,6 +137,7 @@ export class MessageType<T extends object> implements AnyMessageType {
     if (depth > MAX_NESTING) throw malformedMessage(`nested more than ${MAX_NESTING} deep`);
     const message = this.#empty();
     while (reader.at < reader.end) {
+      reader.countValue();
       const tag = reader.varint32();
       const field = this.#byNumber[tag >>> 3];
       if (tag >>> 3 === 0) throw malformedMessage('field 0');
@@ -228,7 +229,10 @@ function readPacked(reader: WireReader, field: NamedField, type: number, message
   }
   const list = listOf(message, field.name);
   const outer = reader.enter();
-  while (reader.at < reader.end) list.push(readScalar(reader, field.kind));
+  while (reader.at < reader.end) {
+    reader.countValue();
+    list.push(readScalar(reader, field.kind));
+  }
   reader.leave(outer);
 }
 

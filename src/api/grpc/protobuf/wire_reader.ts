@@ -7,6 +7,7 @@
  * The reader never reads past the end of the current message. Byte fields are views of the input.
  */
 import { KvError } from '../../../errors.ts';
+import { tooManyValues } from '../../../wire/bytes/request_size.ts';
 
 export const WIRE_VARINT = 0;
 export const WIRE_FIXED64 = 1;
@@ -27,11 +28,18 @@ export class WireReader {
   /** The low and high 32 bits of the last varint read. */
   #low = 0;
   #high = 0;
+  #valuesLeft: number;
 
-  constructor(bytes: Uint8Array) {
+  constructor(bytes: Uint8Array, maxValues = Number.POSITIVE_INFINITY) {
+    this.#valuesLeft = maxValues;
     this.#bytes = bytes;
     this.at = 0;
     this.end = bytes.length;
+  }
+
+  /** Counts a field or an item of a packed list. @throws KvError TOO_MANY_OPERATIONS */
+  countValue(): void {
+    if (--this.#valuesLeft < 0) throw tooManyValues();
   }
 
   /** Reads a tag or a length: a varint of at most 32 bits. */

@@ -1,25 +1,36 @@
 /** Parses JSON request bodies and validates them against a schema. */
 import type { z } from 'zod';
-import { KvError } from '../../../errors.ts';
+import type { Limits } from '../../../config.ts';
+import { invalidArgument, KvError } from '../../../errors.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
+import {
+  maxCommandItems,
+  maxRequestValues,
+  measureJson,
+  tooManyValues,
+} from '../../../wire/bytes/request_size.ts';
 import { HttpProblem } from './problem.ts';
 
-/** Maximum JSON nesting depth. It exceeds what the deepest valid transaction needs. */
-const MAX_DEPTH = 100;
+/** More than all routes know together. Each unknown name is compared with the known ones. */
+const MAX_FIELD_NAMES = 200;
 /** A lenient decoder replaces invalid bytes, so different keys would become one. */
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true });
 const BODY_LABEL = 'the body';
 
-/** @throws HttpProblem, KvError INVALID_ARGUMENT */
-export function jsonBody<T>(bytes: Buffer, schema: z.ZodType<T>): T {
+/** Without this, a schema describes every wrong item of a list. */
+const STOP_AT_FIRST_PROBLEM: z.core.ParseContextInternal<z.core.$ZodIssue> = { abortEarly: true };
+
+/** @throws HttpProblem, KvError INVALID_ARGUMENT, TOO_MANY_OPERATIONS */
+export function jsonBody<T>(bytes: Uint8Array, schema: z.ZodType<T>, limits?: Limits): T {
+  measureJson(bytes, maxRequestValues(limits));
   const json = parseJson(bytes);
-  checkValues(json);
-  const result = schema.safeParse(json);
+  checkValues(json, { names: new Set(), itemsLeft: maxCommandItems(limits) });
+  const result = schema.safeParse(json, STOP_AT_FIRST_PROBLEM);
   if (result.success) return result.data;
   throw new KvError('INVALID_ARGUMENT', describeIssue(result.error.issues[0]!, json, BODY_LABEL));
 }
 
-function parseJson(bytes: Buffer): unknown {
+function parseJson(bytes: Uint8Array): unknown {
   try {
     return JSON.parse(STRICT_UTF8.decode(bytes));
   } catch (error) {
@@ -27,19 +38,18 @@ function parseJson(bytes: Buffer): unknown {
   }
 }
 
-/**
- * Rejects deeply nested bodies, which would overflow the stack in the recursive schemas, and lone surrogates,
- * which UTF-8 cannot encode.
- */
-function checkValues(body: unknown): void {
-  let values = [body];
-  for (let level = 0; values.length > 0; level++) {
-    if (level > MAX_DEPTH)
-      throw new KvError('INVALID_ARGUMENT', `${BODY_LABEL} has more than ${MAX_DEPTH} levels`);
-    if (values.some((value) => typeof value === 'string' && !value.isWellFormed()))
-      throw new KvError('INVALID_ARGUMENT', `${BODY_LABEL} holds half a character, such as a cut emoji`);
-    values = values.flatMap((value) =>
-      typeof value === 'object' && value !== null ? Object.values(value) : [],
-    );
+/** Counts list items and field names, and rejects lone surrogates, which UTF-8 cannot encode. */
+function checkValues(value: unknown, seen: { readonly names: Set<string>; itemsLeft: number }): void {
+  if (typeof value === 'string' && !value.isWellFormed())
+    throw invalidArgument(`${BODY_LABEL} holds half a character, such as a cut emoji`);
+  if (typeof value !== 'object' || value === null) return;
+  if (Array.isArray(value)) {
+    seen.itemsLeft -= value.length;
+    if (seen.itemsLeft < 0) throw tooManyValues();
+  } else {
+    for (const name in value)
+      if (seen.names.add(name).size > MAX_FIELD_NAMES)
+        throw invalidArgument(`${BODY_LABEL} has more than ${MAX_FIELD_NAMES} different field names`);
   }
+  for (const part of Object.values(value)) checkValues(part, seen);
 }

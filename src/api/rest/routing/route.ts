@@ -145,7 +145,7 @@ export function route<
         query: parseParams(query, inQuery),
         headers: parseParams(headers, (name) => request.header(name)),
         // The cast is safe: without a schema, `Body` defaults to undefined.
-        body: (body === undefined ? undefined : jsonBody(request.body, body)) as Body,
+        body: (body === undefined ? undefined : jsonBody(request.body, body, door.limits)) as Body,
       });
     },
   };

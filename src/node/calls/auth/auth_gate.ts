@@ -15,6 +15,7 @@ import type { Refusal } from '../../../kv/model/refusal.ts';
 import type { Clock } from '../../../ports.ts';
 import { type Identity, UNKNOWN_USER_GENERATION } from '../../../security/identity.ts';
 import { type AdministrationCall, CALL_PERMISSIONS } from '../../../service/call_permissions.ts';
+import type { MayAccess } from '../../../service/limits/quota_rate_limiter.ts';
 import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
 import { hasAction, refuseEscalation } from './escalation.ts';
 
@@ -81,6 +82,19 @@ export class AuthGate {
   checkScan(identity: Identity | undefined, start: Uint8Array, end: Uint8Array | undefined): void {
     this.checkKeys(identity, start, end ?? USER_SPACE_END);
   }
+
+  /** Whether the local state lets the caller's write or read pass. */
+  readonly mayAccess: MayAccess = (identity, access) => {
+    if (!this.auth.enabled) return true;
+    if (identity === undefined || this.#validateIdentity(identity) !== undefined) return false;
+    const { user } = identity;
+    if (user === '') return true;
+    const refusal =
+      'type' in access
+        ? checkCommandAccess(this.auth, user, access, noKeys)
+        : checkReadAccess(this.auth.permissionsOf(user), access);
+    return refusal === undefined;
+  };
 
   /**
    * Authorizes a call that needs an admin action or the root role.

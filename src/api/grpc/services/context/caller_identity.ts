@@ -11,6 +11,7 @@ import type { MaybePromise } from '../../../../record.ts';
 import { certificateUser } from '../../../../service/certificate_user.ts';
 import type { Service } from '../../../../service/service.ts';
 import { parseBearerToken } from '../../../bearer.ts';
+import { requireLogin } from '../../../request_budget.ts';
 import type { CallContext, IdentityGetter, Method, ServiceTable } from '../../method.ts';
 
 const ANONYMOUS: IdentityGetter = () => undefined;
@@ -27,6 +28,13 @@ export function identifyCaller(service: Service, context: CallContext): MaybePro
   } catch (error) {
     return deferError(error);
   }
+}
+
+/** Rejects if the caller may not send a large request (request_budget.ts). */
+export async function admitCaller(service: Service, context: CallContext): Promise<void> {
+  if (!service.auth.isEnforced()) return;
+  const identity = (await identifyCaller(service, context))();
+  await requireLogin(service, { identity, caller: context.caller, request: context.request });
 }
 
 /** Wraps a service so that its unary methods identify the caller before they run. */
