@@ -96,4 +96,19 @@ test('who refuses ends the call for those before, and nobody after hears of it',
   assert.is(service.members, service.members);
 });
 
+test('ends the call for all others, and keeps its result, when a hook throws after it', async () => {
+  const outer = new Recorder('outer');
+  const thrown: unknown[] = [];
+  const broken = {
+    end: () => {
+      throw new TypeError('broken');
+    },
+  };
+  const onError = (error: unknown) => void thrown.push(String(error));
+  const service = withMiddleware(new FakeService(), new Clock(), [outer, broken], { onError });
+  assert.is((await service.write(PUT)).type, 'put');
+  assert.equal(outer.events, ['outer write -', 'outer ended write fine']);
+  assert.equal(thrown, ['TypeError: broken']);
+});
+
 test.run();

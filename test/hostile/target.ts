@@ -33,6 +33,12 @@ const MAX_LOG_BYTES = 64 * 1024;
 const CONTROL_CHARACTERS = /[\u0000-\u0009\u000b-\u001f\u007f-\u009f\u2028\u2029]/;
 /** The ESTABLISHED and CLOSE_WAIT states in /proc/net/tcp. */
 const OPEN_TCP_STATES: ReadonlySet<string> = new Set(['01', '08']);
+const IDLE_GAUGES = [
+  'kvorum_answers_held_bytes',
+  'kvorum_requests_held_bytes',
+  'kvorum_reads_waiting_for_memory',
+  'kvorum_watches',
+];
 const CANARY_ENTRIES: readonly (readonly [string, string])[] = [
   ['a', 'first'],
   ['witness/1', 'one'],
@@ -92,7 +98,10 @@ export class Target {
    * Checks that the inputs did no damage, then stops the node. Call it after all rows of a suite have
    * finished.
    */
-  async checkUnharmed(): Promise<void> {
+  async checkUnharmed({
+    maxGrowthBytes = MAX_GROWTH_BYTES,
+    maxLogBytes = MAX_LOG_BYTES,
+  } = {}): Promise<void> {
     const found: readonly Readonly<Record<string, string>>[] = JSON.parse(await this.#get('kv')).entries;
     assert.equal(
       found.map(({ key, value }) => [key, value]),
@@ -107,15 +116,21 @@ export class Target {
         ([name, count]) => name.startsWith('kvorum_calls_running') && count > 0,
       );
       assert.equal(running, []);
-      assert.is(all.get('kvorum_answers_held_bytes'), 0, 'bytes of answers that are held');
+      for (const name of IDLE_GAUGES) assert.is(all.get(name), 0, name);
       assert.is(this.#connections(), 0, 'connections');
       return all;
     });
     const grownBytes = (metrics.get('kvorum_resident_memory_bytes') ?? 0) - this.#memoryBytes;
-    assert.ok(grownBytes < MAX_GROWTH_BYTES, `memory has grown by ${Math.round(grownBytes / MIB)} MiB`);
+    assert.ok(grownBytes < maxGrowthBytes, `memory has grown by ${Math.round(grownBytes / MIB)} MiB`);
     const { status, stderr } = await this.command.stop();
     assert.is(status, 0, stderr);
-    checkLog(stderr);
+    checkLog(stderr, maxLogBytes);
+  }
+
+  /** Counts the reads and writes that have succeeded. */
+  async succeededCalls(): Promise<number> {
+    const { metrics } = JSON.parse(await this.#get('status'));
+    return metrics['activity{kind="reads"}'] + metrics['activity{kind="writes"}'];
   }
 
   async #enableAuth(): Promise<void> {
@@ -163,9 +178,10 @@ export class Target {
   }
 }
 
-function checkLog(log: string): void {
+function checkLog(log: string, maxLogBytes: number): void {
   assert.not.match(log, CONTROL_CHARACTERS, 'raw control characters in the log');
   assert.not.match(log, new RegExp(SECRET, 'i'), 'a secret in the log');
-  assert.not.match(log, /"level":"(error|fatal)"|"stack"/, 'the node met a failure of its own');
-  assert.ok(log.length < MAX_LOG_BYTES, `bad inputs made ${log.length} bytes of log: ${log.slice(0, 2_000)}`);
+  const failures = log.split('\n').filter((line) => /"level":"(error|fatal)"|"stack"/.test(line));
+  assert.is(failures.slice(0, 5).join('\n'), '', 'the node met a failure of its own');
+  assert.ok(log.length < maxLogBytes, `bad inputs made ${log.length} bytes of log: ${log.slice(0, 2_000)}`);
 }

@@ -47,8 +47,6 @@ class Exchange implements StreamReceiver {
   readonly #stream: Http2Stream;
   readonly #head: RequestHead;
   readonly #body: BodyCollector;
-  /** Flow control can keep the stream open after a rejection, while more of the body arrives. */
-  #isRejected = false;
   #onAborted: (() => void) | undefined;
   #onDrain: (() => void) | undefined;
   #onGoingAway: (() => void) | undefined;

@@ -1,0 +1,107 @@
+/**
+ * Fuzzes the request parsers of every protocol, against a node of its own with a heap of 256 MiB and rights
+ * enforced. Request number N of a seed is always the same.
+ *
+ * It fails if the node ends, reports a failure of its own, sends a long error, or keeps `/livez` waiting; or
+ * if a count or budget is not back at zero afterwards.
+ */
+import * as assert from 'uvu/assert';
+import { etcdMethods } from '../../src/api/grpc/services/methods.ts';
+import { parseConfig } from '../../src/config.ts';
+import { realPorts } from '../../src/real_ports.ts';
+import { FakeService } from '../api/fake_service.ts';
+import { SECRET, Target } from '../hostile/target.ts';
+import { sendHttp } from '../hostile/whole_request.ts';
+import { NatsServer } from '../nats/nats_server.ts';
+import { Inputs, MIB, PREFIX } from './inputs.ts';
+import { type Liveness, probeLiveness } from './liveness_probe.ts';
+import { type Addresses, NATS_PAYLOAD_BYTES, PROTOCOLS } from './protocols.ts';
+
+export interface FuzzOptions {
+  readonly natsBinary: string;
+  readonly seed: number;
+  readonly first?: number;
+  /** Whether to send the request with this number. */
+  goesOn(number: number): boolean;
+}
+
+export interface FuzzReport extends Liveness {
+  readonly requests: Record<string, number>;
+  readonly floods: number;
+  /** Calls that got through a parser and succeeded, which shows that the requests are not all refused. */
+  readonly succeeded: number;
+}
+
+export const MAX_STALL_MS = 1_000;
+const CONNECTIONS = 8;
+const USER = { user: 'fuzzer', password: `${SECRET}-fuzzer` };
+/** The code INTERNAL in an ERROR or STREAM_END frame, a problem, or a NATS header; and gRPC's text for it. */
+const INTERNAL_ERROR =
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: the protocol is binary
+  /[\x82\x84][\x02-\x09]\0\0\0\x01\0[\0-\x03]|"code":"INTERNAL"|Kvorum-Code: INTERNAL|internal error/;
+const LONG_ERROR = /"(detail|message)":"(?:[^"\\]|\\u....|\\[^u]){13000}/;
+
+export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions): Promise<FuzzReport> {
+  const nats = await NatsServer.start(natsBinary, `max_payload: ${NATS_PAYLOAD_BYTES}`);
+  try {
+    const env = {
+      NODE_OPTIONS: '--max-old-space-size=256',
+      // The fuzzer and the final check share an address.
+      KVORUM_RATES_ADDRESS_FAILED_LOGINS_PER_MINUTE: '0',
+    };
+    const target = await Target.start({ rights: true, env, args: ['--nats', nats.address] });
+    const root = await target.connect();
+    await root.auth.addUser(USER.user, USER.password);
+    await root.auth.addRole(USER.user);
+    await root.auth.grant(USER.user, 'readwrite', { prefix: PREFIX });
+    await root.auth.grantRole(USER.user, USER.user);
+    await root.close();
+    const methods = etcdMethods({ service: new FakeService(), limits: parseConfig({}).limits }, realPorts());
+    const { clients, peers, cluster } = target;
+    const to: Addresses = {
+      clients,
+      peers,
+      cluster,
+      nats: nats.address,
+      methods,
+      token: await logIn(target),
+    };
+    const stopProbe = probeLiveness(clients, target.command.pid);
+    const requests: Record<string, number> = {};
+    const findings: string[] = [];
+    let [next, floods] = [first, 0];
+    const work = async (): Promise<void> => {
+      while (findings.length < 10 && goesOn(next)) {
+        const number = next++;
+        const inputs = new Inputs(Math.imul(seed, 0x9e3779b1) + Math.imul(number, 0x85ebca6b));
+        const [name, send] = inputs.pick(Object.entries(PROTOCOLS));
+        requests[name] = (requests[name] ?? 0) + 1;
+        if (inputs.isFlood) floods++;
+        const answer = await send(inputs, to);
+        const at = answer.search(INTERNAL_ERROR) + 1 || answer.search(LONG_ERROR) + 1;
+        if (at > 0)
+          findings.push(`request ${number} (${name}): ${JSON.stringify(answer.slice(at - 1, at + 200))}`);
+        if ((target.command.child.exitCode ?? target.command.child.signalCode) !== null)
+          findings.push(
+            `the node ended near request ${number} (${name}): ${target.command.stderr.slice(-2_000)}`,
+          );
+      }
+    };
+    await Promise.all(Array.from({ length: CONNECTIONS }, work));
+    const liveness = await stopProbe();
+    assert.is([...findings, ...liveness.failures].join('\n'), '');
+    const succeeded = await target.succeededCalls();
+    const cleaner = await target.connect();
+    await cleaner.deleteRange({ prefix: PREFIX });
+    await cleaner.close();
+    await target.checkUnharmed({ maxGrowthBytes: 768 * MIB, maxLogBytes: MIB });
+    return { ...liveness, requests, floods, succeeded };
+  } finally {
+    await nats.stop();
+  }
+}
+
+async function logIn({ clients }: Target): Promise<string> {
+  const headers = { authorization: `Basic ${btoa(`${USER.user}:${USER.password}`)}` };
+  return JSON.parse((await sendHttp(clients, '/v1/login', { method: 'POST', headers })).text).token;
+}
