@@ -16,6 +16,18 @@ import { redactConfig } from './settings/redacted_config.ts';
 import { withCurrentSections } from './settings/renamed_section.ts';
 
 const KIB = 1024;
+const MIB = 1024 * KIB;
+/** The defaults hold from this much memory on. */
+const AMPLE_MEMORY_BYTES = 2048 * MIB;
+/** Below this, the buffers shrink no further. */
+const MIN_MEMORY_BYTES = 256 * MIB;
+/** The buffers whose defaults follow the memory. */
+const SCALED = {
+  storage: ['memtableSizeBytes', 'logCacheBytes'],
+  raft: ['maxUncommittedBytes'],
+  server: ['maxQueuedBytes', 'maxQueuedBytesPerConnection'],
+  node: ['maxPendingBytes'],
+} as const;
 
 /** Limits on the length of each problem and on the number of problems in an error message. */
 const MAX_PROBLEM_LENGTH = 600;
@@ -41,11 +53,12 @@ export type ConfigInput = z.input<typeof configSchema> & {
 
 /**
  * Validates settings and fills in defaults.
+ * @param memoryBytes The memory that the process may use. With little, the buffers default to less.
  * @throws KvError CONFIG_INVALID that lists each invalid setting, its value and the allowed values
  */
-export function parseConfig(fullName: unknown): Config {
+export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES): Config {
   const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
-  const result = configSchema.safeParse(input ?? {});
+  const result = configSchema.safeParse(withMemoryDefaults(input ?? {}, memoryBytes));
   if (!result.success) {
     const { issues } = result.error;
     const redacted = redactConfig(input);
@@ -132,4 +145,23 @@ function deepFreeze<T extends object>(value: T): T {
   for (const inner of Object.values(value))
     if (typeof inner === 'object' && inner !== null) deepFreeze(inner);
   return Object.freeze(value);
+}
+
+/** Returns `input` with a value for each buffer that it does not set. Leaves wrong input to the schema. */
+function withMemoryDefaults(input: unknown, memoryBytes: number): unknown {
+  if (memoryBytes >= AMPLE_MEMORY_BYTES || !isObject(input)) return input;
+  const share = Math.max(memoryBytes, MIN_MEMORY_BYTES) / AMPLE_MEMORY_BYTES;
+  const defaults = configSchema.parse({});
+  const scaled: Record<string, unknown> = { ...input };
+  for (const [section, names] of Object.entries(SCALED)) {
+    const given = scaled[section] ?? {};
+    if (!isObject(given)) continue;
+    const settings: Record<string, unknown> = { ...given };
+    for (const name of names) {
+      const sizeBytes: number = Reflect.get(Reflect.get(defaults, section), name);
+      settings[name] ??= Math.floor((sizeBytes * share) / MIB) * MIB;
+    }
+    scaled[section] = settings;
+  }
+  return scaled;
 }

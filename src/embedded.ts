@@ -30,6 +30,7 @@ import type { Ports } from './ports.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
 import { MemoryDisk } from './storage/disk/memory_disk.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
+import { processMemory } from './storage/process_memory.ts';
 import { SharedReads } from './storage/shared/shared_reads.ts';
 import { getMany } from './threads/get_many.ts';
 import { ReaderHub } from './threads/reader_hub.ts';
@@ -100,7 +101,7 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
   const path = pathOf(options);
   const ports = unrefPorts();
   const logger = options.logger ?? processWarnings;
-  const config = parseConfig(options.config);
+  const config = parseConfig(options.config, processMemory().limitBytes);
   const address = 'embedded:0';
   let fatalError: KvError | undefined;
   const shared =

@@ -9,6 +9,7 @@
  * - `stop` first reports the node as not ready, then transfers leadership, then closes the doors, then
  *   everything else.
  */
+
 import { resolve } from 'node:path';
 import { resolveHost, resolveListenAddresses, type ServerAddresses } from '../transports/server_addresses.ts';
 import { StreamTransport } from '../transports/stream_transport.ts';
@@ -54,6 +55,7 @@ import { FailedLogins } from './service/limits/failed_logins.ts';
 import { QuotaRateLimiter } from './service/limits/quota_rate_limiter.ts';
 import { type Middleware, withMiddleware } from './service/pipeline.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
+import { processMemory } from './storage/process_memory.ts';
 import { maxCommandItems } from './wire/bytes/request_size.ts';
 import type { MemberAddRequest } from './wire/messages/messages.ts';
 
@@ -138,7 +140,7 @@ export interface Server {
 export async function startServer(given: ServerOptions, extra?: never): Promise<Server> {
   const input = checkedOptions(given, extra);
   const ports = withTimerBoundary(realPorts(), input.logger);
-  const config = parseConfig(input.config);
+  const config = parseConfig(input.config, processMemory().limitBytes);
   const addresses = await resolveListenAddresses(config.server);
   const founders = withOwnId(input.founders, addresses.peerAdvertise ?? addresses.peerListen);
   const options = { ...input, founders };

@@ -4,6 +4,9 @@ import { freemem, totalmem } from 'node:os';
 const MIB = 1024 * 1024;
 /** Leaves a quarter of the 2 GiB of table memory to filters and indexes. */
 const MAX_CACHE_BYTES = 1536 * MIB;
+const MIN_CACHE_BYTES = 8 * MIB;
+/** What a node with the smallest buffers takes under load, without its caches. */
+const BASE_BYTES = 320 * MIB;
 
 export interface ProcessMemory {
   /** The machine's memory, or the control group's limit if that is lower. */
@@ -30,7 +33,8 @@ export function automaticCache(memory: ProcessMemory): {
   cacheMayGrow: () => boolean;
 } {
   const quarter = Math.floor(memory.limitBytes / 4);
-  const blockCacheBytes = Math.min(quarter, MAX_CACHE_BYTES);
+  const spareBytes = Math.max(MIN_CACHE_BYTES, Math.floor((memory.limitBytes - BASE_BYTES) / 2));
+  const blockCacheBytes = Math.min(quarter, spareBytes, MAX_CACHE_BYTES);
   return { blockCacheBytes, cacheMayGrow: () => memory.availableBytes() > blockCacheBytes };
 }
 

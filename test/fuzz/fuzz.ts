@@ -33,7 +33,7 @@ export interface FuzzReport extends Liveness {
 }
 
 export const MAX_STALL_MS = 1_000;
-const CONNECTIONS = 8;
+const CONNECTIONS = 4;
 const USER = { user: 'fuzzer', password: `${SECRET}-fuzzer` };
 /** The code INTERNAL in an ERROR or STREAM_END frame, a problem, or a NATS header; and gRPC's text for it. */
 const INTERNAL_ERROR =
@@ -60,7 +60,7 @@ export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions)
     const { clients, peers, cluster } = target;
     const to: Addresses = {
       clients,
-      peers,
+      peers: peers.split(',')[0]!,
       cluster,
       nats: nats.address,
       methods,

@@ -76,10 +76,11 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
       const payload = binaryPayload(inputs, opcode, 16 * MIB);
       return frame(opcode, 2 + inputs.below(8), (out) => void out.raw(payload));
     });
+    const all = inputs.mutateBytes(Buffer.concat(requests), 0.05);
     return exchange(inputs, to.clients, [
       [inputs.mutateBytes(greeting, 0.03)],
       ...(isStranger(inputs) ? [] : [[login, LOGIN_RESULT] as const]),
-      [inputs.mutateBytes(Buffer.concat(requests), 0.05)],
+      [repeated(all, all.length * copies(inputs, all.length))],
     ]);
   },
   rest: (inputs, to) => overHttp(inputs, to, restMessage(inputs, to)),
@@ -309,6 +310,8 @@ async function exchange(inputs: Inputs, address: string, steps: readonly Step[])
     if (isLast || until !== undefined)
       await settled(socket, isLast ? patienceMs : 200, () => until?.test(received) === true);
   }
+  // Usually wait until the node has read everything. Otherwise the requests would pile up faster than it works.
+  if (inputs.chance(0.95)) await settled(socket.end(), 10_000, () => false);
   socket.destroy();
   return received;
 }
@@ -317,7 +320,11 @@ async function exchange(inputs: Inputs, address: string, steps: readonly Step[])
 function settled(socket: Socket, waitMs: number, isDone: () => boolean): Promise<void> {
   return new Promise((resolve) => {
     if (socket.destroyed || isDone()) return resolve();
-    setTimeout(resolve, waitMs);
-    socket.on('close', () => resolve()).on('data', () => isDone() && resolve());
+    const timer = setTimeout(resolve, waitMs);
+    const finish = (): void => {
+      clearTimeout(timer);
+      resolve();
+    };
+    socket.on('close', finish).on('data', () => isDone() && finish());
   });
 }

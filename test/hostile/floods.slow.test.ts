@@ -63,7 +63,7 @@ async function post(path: string, body: string, asRoot: boolean): Promise<string
 }
 
 function overGrpc(message: Buffer, asRoot: boolean, gzip = false): Promise<string> {
-  const session = connectHttp2(`http://${target.clients}`);
+  const session = connectHttp2(`http://${target.clients}`, { maxSessionMemory: 100 });
   const bytes = gzip ? gzipSync(message, { level: 1 }) : message;
   const fields = { ':method': 'POST', ':path': '/etcdserverpb.KV/Txn', 'content-type': 'application/grpc' };
   const stream = session.request({
@@ -210,6 +210,15 @@ if (binaries !== undefined) {
     await eventually('the watches to open', async () => ((await watches()) === '5' ? true : undefined));
     socket.destroy();
     await eventually('the watches to end', async () => ((await watches()) === '0' ? true : undefined));
+  });
+
+  test('answers a thousand pipelined requests in their order', async () => {
+    const numbers = Array.from({ length: 1_000 }, (_, at) => `n${at}`);
+    const requests = numbers.map((id) => `GET /livez HTTP/1.1\r\nhost: a\r\nx-request-id: ${id}\r\n\r\n`);
+    const client = begin(requests.join(''), Buffer.alloc(0));
+    await until(() => client.answer.includes('n999'), 'the last answer');
+    assert.equal(client.answer.match(/(?<=x-request-id: )n\d+/g), numbers);
+    client.socket.destroy();
   });
 
   test('counts only permitted calls against the rate quota of a prefix', async () => {

@@ -23,13 +23,13 @@ import {
   splitUrl,
 } from './exchange.ts';
 import { Http1Output } from './http1_output.ts';
+import { PipelinedRequests } from './pipelined_requests.ts';
 import { ResponseBatcher } from './response_batcher.ts';
 import { HEAD_TOO_LARGE, PROBLEM_TYPE, TOO_MANY_UPLOADS } from './size_limits.ts';
 
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
-const MAX_PIPELINED = 4_096;
 const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 const CLOSE = { connection: 'close' };
@@ -83,7 +83,7 @@ class Http1Server implements Http1 {
   /** Callbacks that end long-lived responses, each with its socket. */
   readonly #shutdownCallbacks = new Map<() => void, Socket>();
   readonly #closeRequested = new WeakSet<ByteStream>();
-  readonly #queues = new WeakMap<Socket, Set<ServerResponse>>();
+  readonly #pipelines = new WeakMap<Socket, PipelinedRequests>();
   readonly #outputs = new WeakMap<Socket, Http1Output>();
 
   constructor(options: Http1Options) {
@@ -145,9 +145,12 @@ class Http1Server implements Http1 {
     const context = this.#options.ids.contextOf(header);
     const answer = this.#wrapResponse(response, output, context.id);
     if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
-    if (response.socket === null && !this.#enqueue(response, request.socket))
+    const pipeline = response.socket === null ? this.#pipelineOf(request.socket) : undefined;
+    if (pipeline?.add(response) === false)
       return answer.send(429, PROBLEM_TYPE, TOO_MANY_UPLOADS, { 'retry-after': '1' });
-    const handle = (body: IncomingRequest['body']): void => {
+    const handle = (body: IncomingRequest['body']): void =>
+      pipeline === undefined ? start(body) : pipeline.start(() => start(body));
+    const start = (body: IncomingRequest['body']): void => {
       this.#options.handler(
         {
           method: request.method ?? '',
@@ -179,22 +182,10 @@ class Http1Server implements Http1 {
     request.on('end', () => body.push(NO_BODY, true));
   }
 
-  /**
-   * Tracks a pipelined response, which waits for earlier ones. Node neither bounds those nor tells them that
-   * their connection has closed. Returns false if too many wait.
-   */
-  #enqueue(response: ServerResponse, socket: Socket): boolean {
-    const queue = this.#queues.get(socket) ?? new Set();
-    if (!this.#queues.has(socket)) {
-      this.#queues.set(socket, queue);
-      socket.on('close', () => {
-        for (const waiting of queue) waiting.emit('close');
-      });
-    }
-    if (queue.size >= MAX_PIPELINED) return false;
-    queue.add(response);
-    response.on('socket', () => queue.delete(response));
-    return true;
+  #pipelineOf(socket: Socket): PipelinedRequests {
+    const pipeline = this.#pipelines.get(socket) ?? new PipelinedRequests(socket, this.#options.timers);
+    this.#pipelines.set(socket, pipeline);
+    return pipeline;
   }
 
   #wrapResponse(response: ServerResponse, output: Http1Output, requestId: string): HttpResponse {

@@ -45,6 +45,8 @@ import { streamOpenerFor } from './streams.ts';
 
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
+/** After this many frames a connection lets others run: one read can bring hundreds of thousands. */
+const FRAMES_PER_TURN = 8_192;
 
 type ResultWriter<T> = (out: ByteWriter, result: T) => void;
 
@@ -84,6 +86,7 @@ export class DoorConnection implements StreamOutput {
   private clientMaxFrameBytes = MAX_HELLO_BYTES;
   private hasHello = false;
   private running = 0;
+  private framesLeft = FRAMES_PER_TURN;
   private flushScheduled = false;
   private reading = false;
   private paused = false;
@@ -218,7 +221,7 @@ export class DoorConnection implements StreamOutput {
     let blocked = false;
     try {
       for (;;) {
-        blocked = this.running >= maxRequests || !this.output.flushIfFull();
+        blocked = this.running >= maxRequests || this.framesLeft === 0 || !this.output.flushIfFull();
         if (blocked || this.closed || !this.frames.next()) break;
         this.startFrame(this.frames.opcode, this.frames.requestId);
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
@@ -239,6 +242,11 @@ export class DoorConnection implements StreamOutput {
   }
 
   private startFrame(opcode: number, requestId: number): void {
+    if (--this.framesLeft === 0)
+      this.context.ports.timers.afterIo(() => {
+        this.framesLeft = FRAMES_PER_TURN;
+        this.endTurn();
+      });
     const large = this.largeFrames.onComplete();
     let running: Promise<void> | undefined;
     try {

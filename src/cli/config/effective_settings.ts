@@ -11,6 +11,7 @@ import { type Config, type ConfigInput, parseConfig } from '../../config.ts';
 import { KvError } from '../../errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import { FORMER_SECTION, SECTION, withCurrentSections } from '../../settings/renamed_section.ts';
+import { processMemory } from '../../storage/process_memory.ts';
 import { parseAmount } from './amounts.ts';
 import { knownSettings } from './known_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
@@ -68,7 +69,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
     ]),
   );
   try {
-    const config = parseConfig(given);
+    const config = parseConfig(given, processMemory().limitBytes);
     return { config, given, locationOf: (section, name) => locationOf([section, name]) };
   } catch (error) {
     if (!(error instanceof KvError)) throw error;

@@ -115,7 +115,7 @@ export function fromJson(
   const given: string[] = [];
   for (const [name, value] of Object.entries(json)) {
     if (value === null) continue;
-    const field = type.fields.find((one) => one.name === name || camelCase(one.name) === name);
+    const field = fieldsByName(type).get(name);
     if (field === undefined) {
       onUnknown?.(type, name, value);
       continue;
@@ -128,6 +128,22 @@ export function fromJson(
     );
   }
   return message;
+}
+
+const FIELDS_BY_NAME = new WeakMap<AnyMessageType, ReadonlyMap<string, NamedField>>();
+
+/** Maps both spellings of each field's name. */
+function fieldsByName(type: AnyMessageType): ReadonlyMap<string, NamedField> {
+  let fields = FIELDS_BY_NAME.get(type);
+  if (fields === undefined) {
+    fields = new Map(
+      type.fields.flatMap((field) =>
+        [camelCase(field.name), field.name].map((name) => [name, field] as const),
+      ),
+    );
+    FIELDS_BY_NAME.set(type, fields);
+  }
+  return fields;
 }
 
 function camelCase(name: string): string {
