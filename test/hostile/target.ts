@@ -179,7 +179,8 @@ export class Target {
 }
 
 function checkLog(log: string, maxLogBytes: number): void {
-  assert.not.match(log, CONTROL_CHARACTERS, 'raw control characters in the log');
+  const unprintable = log.split('\n').find((line) => CONTROL_CHARACTERS.test(line));
+  assert.is(unprintable, undefined, `raw control characters in the log: ${JSON.stringify(unprintable)}`);
   assert.not.match(log, new RegExp(SECRET, 'i'), 'a secret in the log');
   const failures = log.split('\n').filter((line) => /"level":"(error|fatal)"|"stack"/.test(line));
   assert.is(failures.slice(0, 5).join('\n'), '', 'the node met a failure of its own');

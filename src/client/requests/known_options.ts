@@ -33,6 +33,8 @@ const MIN_MISSPELLED_LENGTH = 3;
 /** Remote clients choose names too, so their number and length are bounded. */
 const MAX_WARNED_NAMES = 1_000;
 const MAX_NAME_LENGTH = 64;
+/** What JSON leaves unescaped, though it breaks a line or steers a terminal. */
+const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}]/gu;
 const warnedNames = new Set<string>();
 
 export class KnownOptions<T extends object = object> {
@@ -74,7 +76,7 @@ export class KnownOptions<T extends object = object> {
   checkName(name: string, value: unknown, strict: boolean | undefined): void {
     if (value === undefined || this.#rules.has(name)) return;
     if (value === false && OFF_BY_DEFAULT.includes(name)) return;
-    const shown = JSON.stringify(name.slice(0, MAX_NAME_LENGTH)).slice(1, -1);
+    const shown = JSON.stringify(name.slice(0, MAX_NAME_LENGTH)).slice(1, -1).replace(UNPRINTABLE, '?');
     if (!strict && this.#ignored?.has(shown)) return;
     const synonyms = synonymsOf(shown);
     const meant =
