@@ -147,10 +147,13 @@ export class NatsBus implements Bus {
     if (connection.isClosed()) return;
     // An unresponsive server must not block the close.
     const drainTimer = this.#options.ports.timers.after(DRAIN_TIMEOUT_MS, () => connection.close());
-    await (drains ? connection.drain() : connection.close()).catch((error: unknown) => {
-      this.#report('the connection to the NATS server did not end in good order', { error });
-      return connection.close();
-    });
+    // A drain that the timer interrupts never settles.
+    await Promise.race([drains ? connection.drain() : connection.close(), connection.closed()]).catch(
+      (error: unknown) => {
+        this.#report('the connection to the NATS server did not end in good order', { error });
+        return connection.close();
+      },
+    );
     drainTimer.cancel();
   }
 

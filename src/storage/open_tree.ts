@@ -25,7 +25,7 @@ export async function openTree(
   if (kind === 'tables') {
     // Bun crashes when a thread that has used shared WebAssembly memory ends.
     const runner =
-      disk instanceof NodeDisk && process.versions['bun'] === undefined
+      disk instanceof NodeDisk && !('Bun' in globalThis)
         ? new WorkerRunner({ mergesKeepProcessAlive: ports.background !== true })
         : InlineRunner.timeSliced(disk, ports);
     return TablesTree.open({ disk, path, ports, settings: tablesSettings(config), runner });

@@ -304,8 +304,8 @@ export function reportUnusedMemory(bytes: number): void {
 }
 
 /**
- * Returns true for a WebAssembly trap. Without V8's trap handler, each thread checks addresses against its own
- * copy of the memory's size, so a valid read traps just after another thread has grown the memory.
+ * Returns true for a WebAssembly trap. Without V8's trap handler, each thread checks addresses against its
+ * own copy of the memory's size, so a valid read traps just after another thread has grown the memory.
  */
 export const isTrap = (error: unknown): boolean => error instanceof WebAssembly.RuntimeError;
 

@@ -8,7 +8,7 @@ export interface Liveness {
   probes: number;
   failures: string[];
   slowestMs: number;
-  /** The most processor time that the node's main thread used during one probe. Other processes add nothing. */
+  /** The most processor time that the node's main thread used during a probe, whatever else ran. */
   busiestMs: number;
 }
 

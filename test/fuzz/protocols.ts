@@ -310,7 +310,7 @@ async function exchange(inputs: Inputs, address: string, steps: readonly Step[])
     if (isLast || until !== undefined)
       await settled(socket, isLast ? patienceMs : 200, () => until?.test(received) === true);
   }
-  // Usually wait until the node has read everything. Otherwise the requests would pile up faster than it works.
+  // Usually wait until the node has read everything, or requests would pile up faster than it works.
   if (inputs.chance(0.95)) await settled(socket.end(), 10_000, () => false);
   socket.destroy();
   return received;
