@@ -30,6 +30,8 @@ const INITIAL_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 2_000;
 const RESUBSCRIBE_DELAY_MS = 2_000;
 const MAX_REPORTED = 100;
+/** Any client of the server can send a message that is dropped, so one is reported in this time. */
+const DROP_REPORT_MS = 10_000;
 const DRAIN_TIMEOUT_MS = 2_000;
 /** How long the old connection stays subscribed after a move, while the servers learn of the new one. */
 const OVERLAP_MS = 500;
@@ -58,6 +60,7 @@ export class NatsBus implements Bus {
   #problem: string | undefined;
   /** Errors already reported for this connection, to suppress repeats. */
   readonly #reported = new Set<string>();
+  #quietUntilMs = Number.NEGATIVE_INFINITY;
   #closed = false;
   #wake: () => void = () => undefined;
   readonly #running: Promise<void>;
@@ -285,6 +288,9 @@ export class NatsBus implements Bus {
       receive(message);
     } catch (error) {
       // A thrown error would stop the library's read loop for all subscriptions.
+      const nowMs = this.#options.ports.clock.monotonicMs();
+      if (nowMs < this.#quietUntilMs) return;
+      this.#quietUntilMs = nowMs + DROP_REPORT_MS;
       this.#report('a message from the NATS server was dropped', { subject: message.subject, error });
     }
   }

@@ -13,6 +13,7 @@ import { restDoor } from '../api/rest/rest_door.ts';
 import { sharePort } from '../api/shared_port.ts';
 import { startTcpDoor } from '../api/tcp/door.ts';
 import { KvError } from '../errors.ts';
+import { BoundedWarnings } from '../observability/bounded_warnings.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { MetricsRegistry } from '../observability/metrics/registry.ts';
 import { prometheusText } from '../observability/metrics/text_format.ts';
@@ -60,8 +61,10 @@ export async function openDoors(
   const { maxConnections, maxConnectionsPerAddress } = config.server;
   const counts = new ConnectionCounts(maxConnectionsPerAddress);
   const { logger } = options;
+  // Clients can cause these lines at will.
+  const warnings = new BoundedWarnings(logger, ports.clock);
   const log = (message: string, details?: Readonly<Record<string, unknown>>): void =>
-    logger.warn(message, { ...details });
+    warnings.warn(message, { ...details });
   const { bounds } = tls;
   const traffic = new ClientTraffic();
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });

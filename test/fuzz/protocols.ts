@@ -165,7 +165,8 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
     const greeting = {
       version: inputs.below(3),
       from: 2 + (inputs.number() % 1_000),
-      to: inputs.below(3),
+      // A hello for a later member shows the node that its directory is an old copy, which stops it.
+      to: 1,
       more: Buffer.from(inputs.text()),
     };
     const bytes = inputs.chance(0.5)

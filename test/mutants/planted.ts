@@ -396,8 +396,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['clientReset', 'clientSilence', 'crash'] },
     edits: [
       {
-        find: 'if (session.sequences[slot] === sequence)\n            return resultIn(session, slot);',
-        replace: '',
+        find: 'if (session.sequences[slot] !== sequence)\n            return undefined;',
+        replace: 'return undefined;',
       },
     ],
   },
