@@ -39,7 +39,7 @@ const USER = { user: 'fuzzer', password: `${SECRET}-fuzzer` };
 const INTERNAL_ERROR =
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the protocol is binary
   /[\x82\x84][\x02-\x09]\0\0\0\x01\0[\0-\x03]|"code":"INTERNAL"|Kvorum-Code: INTERNAL|internal error/;
-const LONG_ERROR = /"(detail|message)":"(?:[^"\\]|\\u....|\\[^u]){13000}/;
+const LONG_ERROR = /"(detail|message)":"(?:[^"\\\0]|\\u....|\\[^u]){13000}/;
 
 export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions): Promise<FuzzReport> {
   const nats = await NatsServer.start(natsBinary, `max_payload: ${NATS_PAYLOAD_BYTES}`);

@@ -14,10 +14,11 @@ import { connect } from '../../src/index.ts';
 import { subjectsOf } from '../../src/nats/subjects.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
+import { writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
 import { u32 } from '../api/grpc/h2_server.ts';
-import { getFields, RawClient } from '../api/raw_client.ts';
+import { getFields, RawClient, toStoredKey } from '../api/raw_client.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { NatsServer } from '../nats/nats_server.ts';
@@ -200,6 +201,25 @@ if (binaries !== undefined) {
     await store.put('big', Buffer.alloc(8 * MIB));
     await store.delete('big');
     await store.close();
+  });
+
+  test('refuses a watch of history whose bound is longer than a key', async () => {
+    const client = new RawClient(target.clients);
+    await client.hello();
+    client.send(OPCODE.AUTHENTICATE, 1, (out) => writeCredentials(out.varint(0), { token }));
+    await client.next(1);
+    const [short, long] = [toStoredKey('a'), toStoredKey('a'.repeat(70_000))];
+    for (const [start, end] of [
+      [long, undefined],
+      [long, toStoredKey('b')],
+      [short, long],
+    ] as const) {
+      client.send(OPCODE.WATCH, 2, (out) =>
+        writeWatch(out.varint(0).varint(MIB), { start, end, fromRevision: 1, prevKv: false }),
+      );
+      assert.is((await client.nextError(2)).code, 'KEY_TOO_LARGE');
+    }
+    client.socket.destroy();
   });
 
   test('ends pipelined watches when their connection closes', async () => {

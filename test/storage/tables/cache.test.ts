@@ -221,7 +221,7 @@ test('while files are cold, reads hold the thread up for a few percent of the ti
 test('the automatic cache takes a quarter of the memory, and stops growing while memory is short', () => {
   let availableBytes = 50 * MIB;
   const { blockCacheBytes, cacheMayGrow } = automaticCache({
-    limitBytes: 400 * MIB,
+    limitBytes: 800 * MIB,
     availableBytes: () => availableBytes,
   });
   const entries = new BlockEntries(20_000, blockCacheBytes, () => 65_536, { mayGrow: cacheMayGrow });
@@ -229,9 +229,10 @@ test('the automatic cache takes a quarter of the memory, and stops growing while
   assert.is(entries.cache.usedBytes, 64 * MIB);
   availableBytes = 300 * MIB;
   for (let i = 0; i < 20_000; i++) entries.touch(i);
-  assert.is(entries.cache.usedBytes, 100 * MIB);
+  assert.is(entries.cache.usedBytes, 200 * MIB);
   const real = processMemory();
   assert.ok(real.availableBytes() > 0 && real.availableBytes() < real.limitBytes);
+  assert.is(automaticCache({ ...real, limitBytes: 384 * MIB }).blockCacheBytes, 32 * MIB);
   assert.is(automaticCache({ ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
 });
 

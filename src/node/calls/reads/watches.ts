@@ -11,6 +11,7 @@
 
 import type { NodeConfig } from '../../../config.ts';
 import { isCorruptionError, KvError } from '../../../errors.ts';
+import { MAX_KEY_BYTES } from '../../../kv/model/limits.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
@@ -95,10 +96,13 @@ export class Watches {
     return this.#hub.totalQueuedBytes;
   }
 
-  /** @throws KvError COMPACTED, INVALID_ARGUMENT */
+  /** @throws KvError COMPACTED, INVALID_ARGUMENT, KEY_TOO_LARGE */
   start(request: WatchRequest, consumer: WatchSink, identity?: Identity): WatchHandle {
     if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
     const { start, end, fromRevision, prevKv, filters } = request;
+    // History is read in the background, where the engine's refusal of such a bound would stop the node.
+    if (Math.max(start.length, end?.length ?? 0) > MAX_KEY_BYTES + 2)
+      throw new KvError('KEY_TOO_LARGE', `the bounds of a watch may have ${MAX_KEY_BYTES} bytes`);
     const sink: WatchSink = {
       deliver: (batch) => {
         try {
