@@ -191,7 +191,8 @@ function stopOnSignals(
     // Exiting during startup is safe, because nothing has been acknowledged yet.
     if (server === undefined) process.exit(EXIT_FAILED);
     if (stopping) {
-      if (reason === 'disconnect') return;
+      // Under `kvorum local`, a signal to the group arrives twice. The parent kills a node that hangs.
+      if (reason === 'disconnect' || process.send !== undefined) return;
       process.exit(EXIT_FAILED);
     }
     stopping = true;

@@ -45,6 +45,8 @@ test.after(async () => {
 test('users and roles are made, shown, used and taken away', async () => {
   await assertRejected(['auth', 'enable'], 'ROOT_USER_NOT_FOUND');
   await assertRejected(['user', 'add', 'root'], 'INVALID_ARGUMENT');
+  await assertRejected(['user', 'add', 'root', '--password-stdin'], 'INVALID_ARGUMENT');
+  await assertRejected(['user', 'add', 'root', '--password', ''], 'INVALID_ARGUMENT');
   await succeeds(['user', 'add', 'root', '--password-stdin'], {}, 'secret\nmore');
   await succeeds(['user', 'grant-role', 'root', 'root']);
   await succeeds(['user', 'add', 'ann', '--password', 'pa:ss']);

@@ -183,6 +183,21 @@ if (binaries !== undefined) {
     upload.socket.destroy();
   });
 
+  test('answers an upload without a login over HTTP/2 after its end, and keeps none of it', async () => {
+    const session = connectHttp2(`http://${target.clients}`);
+    const stream = session.request({ ':method': 'PUT', ':path': '/v1/kv/big' });
+    let status: number | undefined;
+    stream.on('response', (head) => (status = head[':status'])).resume();
+    // More than the stream's window, so the node has read most of it.
+    await new Promise((resolve) => stream.write(Buffer.alloc(4 * MIB), resolve));
+    await eventually('the upload to be dropped', async () => ((await heldBytes()) === 0 ? true : undefined));
+    assert.is(status, undefined);
+    stream.end();
+    await until(() => stream.closed, 'the response');
+    session.close();
+    assert.is(status, 401);
+  });
+
   test('bounds unfinished uploads over all doors, and serves small requests meanwhile', async () => {
     const head = putHead(`authorization: Bearer ${token}\r\n`);
     // The budget is 56 MiB.

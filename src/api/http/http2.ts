@@ -47,6 +47,9 @@ class Exchange implements StreamReceiver {
   readonly #stream: Http2Stream;
   readonly #head: RequestHead;
   readonly #body: BodyCollector;
+  #hasEnded = false;
+  /** Sends a response that was ready before the request had ended. */
+  #respondLate: (() => void) | undefined;
   #onAborted: (() => void) | undefined;
   #onDrain: (() => void) | undefined;
   #onGoingAway: (() => void) | undefined;
@@ -59,15 +62,27 @@ class Exchange implements StreamReceiver {
     const header = (name: string): string | undefined => headerOf(head, name);
     const context = ids.contextOf(header);
     const response = this.#createResponse(context.id);
+    // An early response resets the stream, and curl then reports the reset instead of the response.
+    const patient: HttpResponse = {
+      ...response,
+      send: (...args) => {
+        if (this.#hasEnded) return response.send(...args);
+        this.#body.release();
+        this.#respondLate ??= () => response.send(...args);
+      },
+    };
     this.#body = new BodyCollector(options, path.length, {
       handle: (body) =>
-        handler({ method, ...splitUrl(path), header, body, reachedAt, remote, room, context }, response),
+        handler({ method, ...splitUrl(path), header, body, reachedAt, remote, room, context }, patient),
       reject: (status, problem, headers) => response.send(status, PROBLEM_TYPE, problem, headers),
     });
   }
 
   data(bytes: Buffer, end: boolean): void {
-    if (!this.#stream.isClosed) this.#body.push(bytes, end);
+    if (this.#stream.isClosed) return;
+    this.#hasEnded = end;
+    this.#body.push(bytes, end);
+    if (end) this.#respondLate?.();
   }
 
   aborted(): void {

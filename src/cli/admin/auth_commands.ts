@@ -280,16 +280,21 @@ function missingArgumentError(what: string): KvError {
 }
 
 async function passwordOf(flags: PasswordFlags): Promise<string | undefined> {
-  if (flags.passwordStdin === true) return firstLineOfInput();
-  if (typeof flags.password === 'string') return flags.password;
+  if (flags.passwordStdin === true) return nonEmpty(await firstLineOfInput());
+  if (typeof flags.password === 'string') return nonEmpty(flags.password);
   if (flags.password === false) return undefined;
   if (canPrompt()) return newPassword();
   throw new KvError('INVALID_ARGUMENT', 'which password? --password-stdin, --password or --no-password');
 }
 
-async function newPassword(): Promise<string> {
-  const password = await askPassword('new password');
+/** An empty file or an unset variable would make an account that anybody can log in to. */
+function nonEmpty(password: string): string {
   if (password === '') throw new KvError('INVALID_ARGUMENT', 'the password is empty; --no-password for none');
+  return password;
+}
+
+async function newPassword(): Promise<string> {
+  const password = nonEmpty(await askPassword('new password'));
   if ((await askPassword('once more')) === password) return password;
   throw new KvError('INVALID_ARGUMENT', 'the two are not the same: nothing was changed');
 }
