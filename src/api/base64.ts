@@ -3,7 +3,8 @@
  */
 import { KvError } from '../errors.ts';
 
-const BASE64 = /^[A-Za-z0-9+/_\r\n-]*={0,2}\s*$/;
+/** No character fits two neighbouring parts, or a long wrong text would take quadratic time. */
+const BASE64 = /^[A-Za-z0-9+/_\r\n-]*={0,2}$/;
 const PADDING_AND_SPACE = /[=\s]+/g;
 
 /**
@@ -14,7 +15,7 @@ const PADDING_AND_SPACE = /[=\s]+/g;
  */
 export function decodeBase64(name: string, text: string): Buffer {
   // A single digit after the last complete group cannot encode a byte.
-  if (!BASE64.test(text) || text.replace(PADDING_AND_SPACE, '').length % 4 === 1)
+  if (!BASE64.test(text.trimEnd()) || text.replace(PADDING_AND_SPACE, '').length % 4 === 1)
     throw new KvError('INVALID_ARGUMENT', `${name}: not base64`);
   return Buffer.from(text, 'base64');
 }

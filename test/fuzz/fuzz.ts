@@ -28,6 +28,8 @@ export interface FuzzOptions {
 export interface FuzzReport extends Liveness {
   readonly requests: Record<string, number>;
   readonly floods: number;
+  /** The requests that took longest, which `--first N --count 1` repeats. */
+  readonly longest: readonly string[];
   /** Calls that got through a parser and succeeded, which shows that the requests are not all refused. */
   readonly succeeded: number;
 }
@@ -46,6 +48,8 @@ export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions)
   try {
     const env = {
       NODE_OPTIONS: '--max-old-space-size=256',
+      // Collecting coverage would slow the node down severalfold.
+      NODE_V8_COVERAGE: undefined,
       // The fuzzer and the final check share an address.
       KVORUM_RATES_ADDRESS_FAILED_LOGINS_PER_MINUTE: '0',
     };
@@ -69,6 +73,7 @@ export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions)
     const stopProbe = probeLiveness(clients, target.command.pid);
     const requests: Record<string, number> = {};
     const findings: string[] = [];
+    const longest: { readonly number: number; readonly name: string; readonly ms: number }[] = [];
     let [next, floods] = [first, 0];
     const work = async (): Promise<void> => {
       while (findings.length < 10 && goesOn(next)) {
@@ -77,7 +82,10 @@ export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions)
         const [name, send] = inputs.pick(Object.entries(PROTOCOLS));
         requests[name] = (requests[name] ?? 0) + 1;
         if (inputs.isFlood) floods++;
+        const startedMs = performance.now();
         const answer = await send(inputs, to);
+        longest.push({ number, name, ms: Math.round(performance.now() - startedMs) });
+        longest.sort((a, b) => b.ms - a.ms).splice(CONNECTIONS + 1);
         const at = answer.search(INTERNAL_ERROR) + 1 || answer.search(LONG_ERROR) + 1;
         if (at > 0)
           findings.push(`request ${number} (${name}): ${JSON.stringify(answer.slice(at - 1, at + 200))}`);
@@ -95,7 +103,7 @@ export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions)
     await cleaner.deleteRange({ prefix: PREFIX });
     await cleaner.close();
     await target.checkUnharmed({ maxGrowthBytes: 768 * MIB, maxLogBytes: MIB });
-    return { ...liveness, requests, floods, succeeded };
+    return { ...liveness, requests, floods, succeeded, longest: longest.map((one) => JSON.stringify(one)) };
   } finally {
     await nats.stop();
   }

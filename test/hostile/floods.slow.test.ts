@@ -218,6 +218,11 @@ if (binaries !== undefined) {
     await store.close();
   });
 
+  test('refuses megabytes of line breaks as base64', async () => {
+    const body = JSON.stringify({ key: `${'\n'.repeat(4 * MIB)}!` });
+    assert.is(await post('/v3/kv/range', body, true), 'etcdserver: key: not base64');
+  });
+
   test('refuses a watch of history whose bound is longer than a key', async () => {
     const client = new RawClient(target.clients);
     await client.hello();
