@@ -10,6 +10,7 @@
  *
  * Programs send none of these headers, and notice nothing.
  */
+import { shortened } from '../../errors.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import {
   type HttpHandler,
@@ -36,6 +37,8 @@ const ANY = '*';
 const IP_ADDRESS = /^[\d.]+$|:/;
 /** PowerShell also calls itself Mozilla. */
 const BROWSER_AGENT = /^Mozilla\/(?!.*PowerShell\/)/;
+/** A reason quotes a header. */
+const MAX_REASON_LENGTH = 500;
 const MAX_AGE_SECONDS = '600';
 
 export function withOriginGuard(handler: HttpHandler, options: WebGuardOptions): HttpHandler {
@@ -61,7 +64,8 @@ export function withOriginGuard(handler: HttpHandler, options: WebGuardOptions):
     if (reason === undefined)
       handler(request, origins.length > 0 ? withCorsHeaders(response, undefined) : response);
     else {
-      const body = JSON.stringify({ error: reason, message: reason, code: GRPC_PERMISSION_DENIED });
+      const message = shortened(reason, MAX_REASON_LENGTH);
+      const body = JSON.stringify({ error: message, message, code: GRPC_PERMISSION_DENIED });
       response.send(403, 'application/json', body);
     }
   };
