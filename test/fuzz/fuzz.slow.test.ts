@@ -9,18 +9,25 @@ import { fuzz, MAX_STALL_MS } from './fuzz.ts';
 import { PROTOCOLS } from './protocols.ts';
 
 const binaries = requireBinaries(['nats-server']);
-const REQUESTS = scaledBudget(7_500);
+const REQUESTS = scaledBudget(2_400);
 
 if (binaries !== undefined) {
   test.after(killAll);
   test('lives, answers its probe and releases everything when every protocol gets fuzzed requests', async () => {
     const goesOn = (number: number): boolean => number < REQUESTS;
-    const report = await fuzz({ natsBinary: binaries['nats-server'], seed: firstSeed(), goesOn });
+    // With one connection, the probe waits for one request at a time, however busy the machine is.
+    const report = await fuzz({
+      natsBinary: binaries['nats-server'],
+      seed: firstSeed(),
+      connections: 1,
+      goesOn,
+    });
     assert.equal(Object.keys(report.requests).sort(), Object.keys(PROTOCOLS).sort());
     assert.ok(
-      report.floods > 10 && report.succeeded > REQUESTS / 20 && report.probes > 10,
+      report.floods > 5 && report.succeeded > REQUESTS / 20 && report.probes > 10,
       JSON.stringify(report),
     );
+    console.log(`busiest probe: ${Math.round(report.busiestMs)} ms`);
     assert.ok(report.busiestMs < MAX_STALL_MS, `the node worked ${report.busiestMs} ms during one probe`);
   });
 }

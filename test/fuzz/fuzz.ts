@@ -21,6 +21,7 @@ export interface FuzzOptions {
   readonly natsBinary: string;
   readonly seed: number;
   readonly first?: number;
+  readonly connections?: number;
   /** Whether to send the request with this number. */
   goesOn(number: number): boolean;
 }
@@ -43,7 +44,13 @@ const INTERNAL_ERROR =
   /[\x82\x84][\x02-\x09]\0\0\0\x01\0[\0-\x03]|"code":"INTERNAL"|Kvorum-Code: INTERNAL|internal error/;
 const LONG_ERROR = /"(detail|message)":"(?:[^"\\\0]|\\u....|\\[^u]){13000}/;
 
-export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions): Promise<FuzzReport> {
+export async function fuzz({
+  natsBinary,
+  seed,
+  first = 0,
+  connections = CONNECTIONS,
+  goesOn,
+}: FuzzOptions): Promise<FuzzReport> {
   const nats = await NatsServer.start(natsBinary, `max_payload: ${NATS_PAYLOAD_BYTES}`);
   try {
     const env = {
@@ -95,7 +102,7 @@ export async function fuzz({ natsBinary, seed, first = 0, goesOn }: FuzzOptions)
           );
       }
     };
-    await Promise.all(Array.from({ length: CONNECTIONS }, work));
+    await Promise.all(Array.from({ length: connections }, work));
     const liveness = await stopProbe();
     assert.is([...findings, ...liveness.failures].join('\n'), '');
     const succeeded = await target.succeededCalls();

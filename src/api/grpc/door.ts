@@ -232,6 +232,7 @@ export class EtcdDoor {
       connection.closeStalled(reason),
     );
     const caller = callerOf('grpc', stream);
+    let turn: Promise<void> = Promise.resolve();
     const host = {
       caller,
       counts: this.counts,
@@ -239,7 +240,12 @@ export class EtcdDoor {
       budget: this.#budget,
       running,
       maxValues: maxRequestValues(this.#options.limits),
-      admit: (context: CallContext) => admitCaller(this.#options.service, context),
+      admit: async (context: CallContext) => {
+        await admitCaller(this.#options.service, context);
+        // One large message a turn: a single read can bring hundreds that are compressed.
+        turn = turn.then(() => new Promise((resolve) => this.#options.ports.timers.afterIo(resolve)));
+        await turn;
+      },
       reachedAt: stream.localAddress,
       room: answers,
       onError: (error: unknown, requestId?: string) => this.#logError(error, requestId),
