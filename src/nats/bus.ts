@@ -72,6 +72,11 @@ const NO_RESPONDERS = 503;
  * Whether this is the server's "no responders" status, sent to a request's `reply` subject when the request
  * has no subscriber.
  */
-export function isNoResponders({ data, headers }: BusMessage): boolean {
-  return data.length === 0 && headers?.code === NO_RESPONDERS;
+export function isNoResponders(message: BusMessage): boolean {
+  try {
+    return message.data.length === 0 && message.headers?.code === NO_RESPONDERS;
+  } catch {
+    // The library parses headers on first use. Malformed ones come from a client, not from the server.
+    return false;
+  }
 }
