@@ -7,10 +7,10 @@
  */
 
 import type { z } from 'zod';
-import { KvError } from './errors.ts';
+import { KvError, shortened } from './errors.ts';
 import { findSimilarWord } from './foundation/did_you_mean.ts';
 import { isObject } from './foundation/is_object.ts';
-import { clip, describeIssue } from './foundation/schema_issues.ts';
+import { describeIssue } from './foundation/schema_issues.ts';
 import { addressSchema, configSchema, SECTIONS } from './settings/config_schema.ts';
 import { redactConfig } from './settings/redacted_config.ts';
 import { withCurrentSections } from './settings/renamed_section.ts';
@@ -64,7 +64,7 @@ export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES)
     const redacted = redactConfig(input);
     const problems = issues
       .slice(0, MAX_PROBLEMS)
-      .map((issue) => clip(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
+      .map((issue) => shortened(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
     if (issues.length > MAX_PROBLEMS) problems.push(`and ${issues.length - MAX_PROBLEMS} more`);
     throw new KvError('CONFIG_INVALID', `wrong configuration: ${problems.join('; ')}`, {
       details: { setting: settingOf(issues[0]!) },
@@ -154,12 +154,12 @@ function withMemoryDefaults(input: unknown, memoryBytes: number): unknown {
   const defaults = configSchema.parse({});
   const scaled: Record<string, unknown> = { ...input };
   for (const [section, names] of Object.entries(SCALED)) {
-    const given = scaled[section] ?? {};
+    const { [section]: given = {} } = scaled;
     if (!isObject(given)) continue;
     const settings: Record<string, unknown> = { ...given };
     for (const name of names) {
       const sizeBytes: number = Reflect.get(Reflect.get(defaults, section), name);
-      settings[name] ??= Math.floor((sizeBytes * share) / MIB) * MIB;
+      if (settings[name] === undefined) settings[name] = Math.floor((sizeBytes * share) / MIB) * MIB;
     }
     scaled[section] = settings;
   }

@@ -1,5 +1,6 @@
 /** Formats a schema validation issue with its path, the actual value and the allowed values. */
 import type { z } from 'zod';
+import { shortened } from '../errors.ts';
 
 const MAX_EXCERPT_LENGTH = 200;
 
@@ -7,9 +8,9 @@ const MAX_EXCERPT_LENGTH = 200;
 export function describeIssue(issue: z.core.$ZodIssue, input: unknown, rootName: string): string {
   let actual: unknown = input;
   for (const step of issue.path) actual = (actual as Record<PropertyKey, unknown> | undefined)?.[step];
-  const name = clip(issue.path.map(String).join('.'), MAX_EXCERPT_LENGTH) || rootName;
+  const name = shortened(issue.path.map(String).join('.'), MAX_EXCERPT_LENGTH) || rootName;
   if (issue.code === 'unrecognized_keys')
-    return `${name} has no ${clip(issue.keys.join(', '), MAX_EXCERPT_LENGTH)}`;
+    return `${name} has no ${shortened(issue.keys.join(', '), MAX_EXCERPT_LENGTH)}`;
   return `${name} is ${showValue(actual)}, allowed: ${describeAllowed(issue)}`;
 }
 
@@ -27,11 +28,7 @@ export function showValue(value: unknown): string {
     // problem.
     text = `a value of type ${typeof value} that JSON cannot show`;
   }
-  return clip(text ?? (value === undefined ? 'undefined' : `a ${typeof value}`), MAX_EXCERPT_LENGTH);
-}
-
-export function clip(text: string, length: number): string {
-  return text.length <= length ? text : `${text.slice(0, length)}...`;
+  return shortened(text ?? (value === undefined ? 'undefined' : `a ${typeof value}`), MAX_EXCERPT_LENGTH);
 }
 
 function describeAllowed(issue: z.core.$ZodIssue): string {

@@ -161,7 +161,7 @@ async function openPort(
     budget: new RequestBudget(0),
     responseBudget: answers,
     ids,
-    timers: ports.timers,
+    ports,
   });
   const open = new Set<ByteStream>();
   const accept = (stream: ByteStream): void => {

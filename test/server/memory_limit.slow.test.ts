@@ -24,6 +24,8 @@ test('lowers the buffers that are not set when memory is small, and only then', 
   assert.equal(parseConfig({}, 64 * MIB), parseConfig({}, 256 * MIB));
   assert.equal(parseConfig({}, 4096 * MIB), parseConfig({}));
   assert.throws(() => parseConfig({ storage: 1 }, LIMIT_BYTES), /storage is 1/);
+  for (const storage of [null, { logCacheBytes: null }])
+    assert.throws(() => parseConfig({ storage }, LIMIT_BYTES), / is null/);
 });
 
 test('stays within 384 MiB while it takes and counts 300 MB, and serves the largest value', async () => {

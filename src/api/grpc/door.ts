@@ -147,7 +147,7 @@ export class EtcdDoor {
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
       budget: this.#budget,
-      timers: ports.timers,
+      ports,
       responseBudget: this.#responseBudget,
       ids: this.#ids,
     });

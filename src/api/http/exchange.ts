@@ -1,6 +1,6 @@
 /** HTTP request and response interfaces that are independent of the HTTP version (http1.ts, http2.ts). */
 
-import type { Timers } from '../../ports.ts';
+import type { Ports } from '../../ports.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { ResponseMemory } from '../../service/service.ts';
@@ -92,7 +92,7 @@ export interface Http1Options {
   readonly maxBodyBytes: number;
   readonly budget: RequestBudget;
   readonly responseBudget: ResponseBudget;
-  readonly timers: Timers;
+  readonly ports: Ports;
   readonly ids: RequestIds;
 }
 

@@ -25,7 +25,7 @@ import {
 import { Http1Output } from './http1_output.ts';
 import { PipelinedRequests } from './pipelined_requests.ts';
 import { ResponseBatcher } from './response_batcher.ts';
-import { HEAD_TOO_LARGE, PROBLEM_TYPE, TOO_MANY_UPLOADS } from './size_limits.ts';
+import { HEAD_TOO_LARGE, PIPELINE_FULL, PROBLEM_TYPE } from './size_limits.ts';
 
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
@@ -88,7 +88,7 @@ class Http1Server implements Http1 {
 
   constructor(options: Http1Options) {
     this.#options = options;
-    this.#batcher = new ResponseBatcher(options.timers);
+    this.#batcher = new ResponseBatcher(options.ports.timers);
     this.#server = createServer(
       {
         maxHeaderSize: MAX_HEAD_BYTES,
@@ -147,7 +147,7 @@ class Http1Server implements Http1 {
     if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
     const pipeline = response.socket === null ? this.#pipelineOf(request.socket) : undefined;
     if (pipeline?.add(response) === false)
-      return answer.send(429, PROBLEM_TYPE, TOO_MANY_UPLOADS, { 'retry-after': '1' });
+      return answer.send(429, PROBLEM_TYPE, PIPELINE_FULL, { 'retry-after': '1' });
     const handle = (body: IncomingRequest['body']): void =>
       pipeline === undefined ? start(body) : pipeline.start(() => start(body));
     const start = (body: IncomingRequest['body']): void => {
@@ -183,7 +183,7 @@ class Http1Server implements Http1 {
   }
 
   #pipelineOf(socket: Socket): PipelinedRequests {
-    const pipeline = this.#pipelines.get(socket) ?? new PipelinedRequests(socket, this.#options.timers);
+    const pipeline = this.#pipelines.get(socket) ?? new PipelinedRequests(socket, this.#options.ports);
     this.#pipelines.set(socket, pipeline);
     return pipeline;
   }

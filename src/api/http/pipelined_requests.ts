@@ -6,21 +6,22 @@
  */
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import type { Timers } from '../../ports.ts';
+import { TurnShare } from '../../foundation/turn_share.ts';
+import type { Ports } from '../../ports.ts';
 
 const MAX_WAITING = 4_096;
 const STARTS_PER_TURN = 256;
 
 export class PipelinedRequests {
-  readonly #timers: Timers;
+  readonly #turns: TurnShare;
   readonly #waiting = new Set<ServerResponse>();
-  #unstarted: (() => void)[] = [];
+  #closed = false;
 
-  constructor(socket: Socket, timers: Timers) {
-    this.#timers = timers;
+  constructor(socket: Socket, ports: Ports) {
+    this.#turns = new TurnShare(ports, STARTS_PER_TURN);
     socket.on('close', () => {
-      this.#unstarted = [];
-      for (const response of this.#waiting) response.emit('close');
+      this.#closed = true;
+      for (const response of this.#waiting) void this.#turns.run(() => response.emit('close'));
     });
   }
 
@@ -33,13 +34,6 @@ export class PipelinedRequests {
   }
 
   start(run: () => void): void {
-    if (this.#unstarted.length === 0 && this.#waiting.size < STARTS_PER_TURN) run();
-    else if (this.#unstarted.push(run) === 1) this.#timers.afterIo(() => this.#startSome());
-  }
-
-  #startSome(): void {
-    const some = this.#unstarted.splice(0, STARTS_PER_TURN);
-    if (this.#unstarted.length > 0) this.#timers.afterIo(() => this.#startSome());
-    for (const run of some) run();
+    void this.#turns.run(() => this.#closed || run());
   }
 }

@@ -14,6 +14,13 @@ export const HEAD_TOO_LARGE = problem(
 export const bodyTooLarge = (maxBodyBytes: number): string =>
   problem(413, `request body too large, allowed: at most ${maxBodyBytes} bytes`);
 
+export const PIPELINE_FULL = problem(
+  429,
+  'too many pipelined requests on this connection; wait for the responses, then try again',
+  'OVERLOADED',
+  true,
+);
+
 export const TOO_MANY_UPLOADS = problem(
   429,
   'too many bytes of incomplete requests; try again',

@@ -46,7 +46,7 @@ import { streamOpenerFor } from './streams.ts';
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
 /** After this many frames a connection lets others run: one read can bring hundreds of thousands. */
-const FRAMES_PER_TURN = 8_192;
+const FRAMES_PER_TURN = 2_048;
 
 type ResultWriter<T> = (out: ByteWriter, result: T) => void;
 

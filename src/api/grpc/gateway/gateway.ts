@@ -22,7 +22,7 @@ import { etcdError, toGrpcError } from '../etcd_errors.ts';
 import { LargeResponse, sendLargeJson } from '../large_response.ts';
 import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from '../method.ts';
 import { fromJson, toJson, type UnknownField, writeJson } from '../protobuf/json.ts';
-import type { GenericMessage } from '../protobuf/message_type.ts';
+import type { AnyMessageType, GenericMessage } from '../protobuf/message_type.ts';
 import { admitCaller } from '../services/context/caller_identity.ts';
 import { ETCD_VERSION } from '../services/context/etcd_version.ts';
 import { CODE, type Code, type GrpcError } from '../status.ts';
@@ -34,8 +34,8 @@ const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 /** Maximum number of messages in the body of a streaming request. */
 const MAX_REQUESTS = 10_000;
-/** Each unknown field is compared with all valid names, so their number is bounded. */
-const MAX_UNKNOWN_FIELDS = 10_000;
+/** Each unknown field is compared with all valid names, so the number of different ones is bounded. */
+const MAX_UNKNOWN_FIELDS = 256;
 const LARGE_RESPONSE_BYTES = 64 * 1024;
 /** Estimated size ratio of JSON to binary, due to base64 and field names. */
 const JSON_GROWTH = 1.4;
@@ -286,15 +286,23 @@ function parseMessages(
   const list = Array.isArray(values) ? values : [values];
   if (list.length > (method.kind === 'unary' ? 1 : MAX_REQUESTS))
     throw new KvError('INVALID_ARGUMENT', 'too many messages in one request');
-  let unknownFields = 0;
+  const unknownFields = new Set<string>();
   // etcd ignores unknown fields, but one such as `end` or `ttl` changes what the caller asks for.
   const onUnknown: UnknownField = (type, name, value) => {
-    if (++unknownFields > MAX_UNKNOWN_FIELDS)
+    if (unknownFields.add(name).size > MAX_UNKNOWN_FIELDS)
       throw new KvError('INVALID_ARGUMENT', `more than ${MAX_UNKNOWN_FIELDS} unknown fields: remove them`);
-    const names = type.fields.map((field) => field.name);
-    new KnownOptions(type.name, names).checkName(name, value, strict);
+    fieldsOf(type).checkName(name, value, strict);
   };
   return list.map((value) => fromJson(method.request, value, onUnknown));
+}
+
+/** Kept, because each remembers the harmless names, and the search for a similar name is slow. */
+const knownFields = new Map<AnyMessageType, KnownOptions>();
+
+function fieldsOf(type: AnyMessageType): KnownOptions {
+  const names = (): string[] => type.fields.map((field) => field.name);
+  if (!knownFields.has(type)) knownFields.set(type, new KnownOptions(type.name, names()));
+  return knownFields.get(type)!;
 }
 
 function parseLines(text: string): unknown[] {

@@ -8,7 +8,9 @@
  */
 
 import { KvError } from '../../../errors.ts';
+import { TurnShare } from '../../../foundation/turn_share.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
+import type { Ports } from '../../../ports.ts';
 import type { RaftCore } from '../../../raft/types.ts';
 import type { MaybePromise, ScanPage, StoredRecord } from '../../../record.ts';
 import type { CallOptions } from '../../../service/service.ts';
@@ -31,6 +33,7 @@ import type { AuthGate } from '../auth/auth_gate.ts';
 import { revisionToRead } from './read_revision.ts';
 
 export interface KeyReadsOptions {
+  readonly ports: Ports;
   readonly raft: RaftCore;
   readonly readyLoop: ReadyLoop;
   readonly applier: Applier;
@@ -66,11 +69,14 @@ const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revis
 
 export class KeyReads {
   readonly #options: KeyReadsOptions;
+  /** Thousands of readers that wait for one read index, or for one lock, would all scan in one turn. */
+  readonly #scans: TurnShare;
   /** The stall count at the last quorum confirmation. */
   #confirmedStalls = 0;
 
   constructor(options: KeyReadsOptions) {
     this.#options = options;
+    this.#scans = new TurnShare(options.ports);
   }
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
@@ -92,9 +98,10 @@ export class KeyReads {
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
-    const ready = this.#awaitReadable(request, options) ?? this.#options.pendingInstall();
-    if (ready === undefined) return this.#scan(request, options);
-    return ready.then(() => this.#afterInstall(() => this.#scan(request, options)));
+    const ready = this.#awaitReadable(request, options);
+    const scan = (): MaybePromise<ScanPageResponse> =>
+      this.#scans.run(() => this.#afterInstall(() => this.#scan(request, options)));
+    return ready === undefined ? scan() : ready.then(scan);
   }
 
   /** Read barrier: resolves when this node has applied every write acknowledged before the call. */

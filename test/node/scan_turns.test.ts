@@ -1,0 +1,73 @@
+/** Tests that scans which arrive together leave the event loop its turns. */
+import * as assert from 'uvu/assert';
+import { KvError } from '../../src/errors.ts';
+import { TurnShare } from '../../src/foundation/turn_share.ts';
+import { realPorts } from '../../src/real_ports.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { codeOf } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { startSingleNode } from './single_node.ts';
+
+const KEYS = 500;
+const READERS = 2_000;
+
+async function filled() {
+  const { store } = await startSingleNode(new MemoryDisk());
+  await store.batch(Array.from({ length: KEYS }, (_, n) => ({ type: 'put', key: `k${n}`, value: '' })));
+  return store;
+}
+
+test('spreads many ranges over turns', async () => {
+  const store = await filled();
+  const answered: number[] = [];
+  const reads = Array.from({ length: READERS }, async (_, n) => {
+    const { count } = await store.range({ prefix: 'k', countOnly: true });
+    assert.is(count, KEYS);
+    answered.push(n);
+  });
+  const perTurn: number[] = [];
+  for (let seen = 0; seen < READERS; seen = answered.length) {
+    await new Promise(setImmediate);
+    perTurn.push(answered.length - seen);
+  }
+  await Promise.all(reads);
+  assert.ok(Math.max(...perTurn) < READERS, `answers in each turn: ${perTurn}`);
+  await store.close();
+});
+
+test('settles every waiting range when the store closes', async () => {
+  const store = await filled();
+  const reads = Array.from({ length: READERS }, () => codeOf(store.range({ prefix: 'k', countOnly: true })));
+  await store.close();
+  assert.equal([...new Set(await Promise.all(reads))].sort(), ['UNAVAILABLE', 'fine']);
+});
+
+test('runs work at once until the share is used, then in later turns, in order, errors included', async () => {
+  let nowMs = 0;
+  const turns: (() => void)[] = [];
+  const real = realPorts();
+  const share = new TurnShare({
+    ...real,
+    clock: { ...real.clock, monotonicMs: () => nowMs },
+    timers: { ...real.timers, afterIo: (run) => turns.push(run) },
+  });
+  const ran: number[] = [];
+  const results = [0, 1, 2, 3, 4].map((n) =>
+    share.run(() => {
+      nowMs += 6;
+      ran.push(n);
+      if (n === 2) throw new KvError('TIMEOUT', 'late');
+      return n;
+    }),
+  );
+  assert.equal(results.slice(0, 2), [0, 1]);
+  assert.equal(ran, [0, 1]);
+  turns.shift()!();
+  assert.equal(ran, [0, 1, 2, 3]);
+  assert.is(await codeOf(Promise.resolve(results[2])), 'TIMEOUT');
+  turns.shift()!();
+  assert.equal(await Promise.all(results.slice(3)), [3, 4]);
+  assert.equal(turns, []);
+});
+
+test.run();
