@@ -32,10 +32,12 @@ export const elementText = (xml: string, tag: string): string | undefined =>
 
 /**
  * Parses one page of a listing and strips `root` from the names.
- * @throws KvError PROTOCOL if the XML is not a listing
+ * @param sentToken The continuation token of the request.
+ * @throws KvError PROTOCOL if the XML is not a whole listing, or does not lead to its next page
  */
-export function parseListing(xml: string, root: string): ListedPage {
-  if (!xml.includes('<ListBucketResult')) throw new KvError('PROTOCOL', 'the object store gave no listing');
+export function parseListing(xml: string, root: string, sentToken: string): ListedPage {
+  if (!/<\/ListBucketResult\s*>|<ListBucketResult[^>]*\/>/.test(xml))
+    throw new KvError('PROTOCOL', 'the object store gave no listing');
   const objects: ArchiveObject[] = [];
   for (const [, item = ''] of xml.matchAll(/<Contents>([\s\S]*?)<\/Contents>/g)) {
     const key = elementText(item, 'Key') ?? '';
@@ -47,8 +49,14 @@ export function parseListing(xml: string, root: string): ListedPage {
         modifiedMs: Number.isNaN(modifiedMs) ? 0 : modifiedMs,
       });
   }
-  const next =
-    elementText(xml, 'IsTruncated') === 'true' ? elementText(xml, 'NextContinuationToken') : undefined;
+  if (elementText(xml, 'IsTruncated') !== 'true') return { objects, next: undefined };
+  const next = elementText(xml, 'NextContinuationToken');
+  if (!next || next === sentToken)
+    throw new KvError(
+      'PROTOCOL',
+      'the object store truncated a listing and gave no new continuation token: it must support ListObjectsV2',
+      { details: OF_TARGET },
+    );
   return { objects, next };
 }
 

@@ -89,7 +89,7 @@ export class S3Target implements ArchiveTarget {
         ...(next !== '' && { 'continuation-token': next }),
       };
       const { bytes } = await this.#requestWithRetry({ method: 'GET', query, expectedBytes: LIST_BYTES });
-      const page = parseListing(bytes.toString(), root);
+      const page = parseListing(bytes.toString(), root, next);
       yield* page.objects;
       next = page.next;
     }
