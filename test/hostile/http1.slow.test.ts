@@ -30,7 +30,7 @@ const REQUEST_LINES: readonly Row<string>[] = [
   ['a path of 250,000 letters', get(HOST, `/${'a'.repeat(250_000)}`), '431 REQUEST_TOO_LARGE'],
   ['a request to a proxy', get(HOST + CLOSE, 'http://127.0.0.2:1/v1/status'), '404'],
   ['a tunnel to somewhere else', `CONNECT 127.0.0.2:1 HTTP/1.1\r\n${HOST}\r\n`, 'closed'],
-  ['TRACE, which would show headers', `TRACE /v1/status HTTP/1.1\r\n${HOST}${CLOSE}\r\n`, '405'],
+  ['TRACE, which would show headers', `TRACE /v1/status HTTP/1.1\r\n${HOST}${CLOSE}\r\n`, '405 UNSUPPORTED'],
 ];
 
 const HEADERS: readonly Row<string>[] = [

@@ -38,12 +38,12 @@ const bytes = (call: string, ...list: number[]): TestRequest => ({ call, data: U
 const CALLS: readonly Row<TestRequest>[] = [
   ['a call that does not exist', json('rename', '{}'), 'no responders'],
   ['a call whose name goes on', json('get.a', '{}'), 'no responders'],
-  ['a body that is no JSON', json('put', 'key=n'), '400'],
+  ['a body that is no JSON', json('put', 'key=n'), 'INVALID_ARGUMENT'],
   ['a list', json('put', '[]'), 'INVALID_ARGUMENT'],
   ['a key that is an object', json('put', '{"key": {}, "value": "x"}'), 'INVALID_ARGUMENT'],
-  ['a put without a key', json('put', '{"value": "x"}'), '405'],
+  ['a put without a key', json('put', '{"value": "x"}'), 'UNSUPPORTED'],
   ['a field that nobody knows', json('put', '{"key": "n", "valeu": "x"}'), 'INVALID_ARGUMENT'],
-  ['the property of all objects', json('put', '{"__proto__": {"key": "n"}, "value": "x"}'), '405'],
+  ['the property of all objects', json('put', '{"__proto__": {"key": "n"}, "value": "x"}'), 'UNSUPPORTED'],
   [
     'a value that is no base64',
     json('put', '{"key": "n", "value": "**", "valueEncoding": "base64"}'),
@@ -59,7 +59,11 @@ const CALLS: readonly Row<TestRequest>[] = [
     json('txn', '['.repeat(100_000) + ']'.repeat(100_000)),
     'INVALID_ARGUMENT',
   ],
-  ['a condition that is none', json('put', '{"key": "n", "value": "x"}', { 'If-Match': 'seven' }), '400'],
+  [
+    'a condition that is none',
+    json('put', '{"key": "n", "value": "x"}', { 'If-Match': 'seven' }),
+    'INVALID_ARGUMENT',
+  ],
   [
     'a write key without a session',
     json('put', '{"key": "n", "value": "x"}', { 'Idempotency-Key': 'once' }),

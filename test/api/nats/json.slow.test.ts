@@ -33,6 +33,7 @@ if (binaries !== undefined) {
     assert.ok(found.body.expiresAtMs > 0);
     const late = await ask('put', { key: 'greeting', value: 'x' }, { 'If-Match': '"1"' });
     assert.is(late.header('Nats-Service-Error-Code'), '412');
+    assert.is(late.header('Kvorum-Code'), 'PRECONDITION_FAILED');
     assert.is(late.header('etag'), `"${revision}"`);
     const bytes = Buffer.from([0xff, 0x00]).toString('base64');
     await ask(

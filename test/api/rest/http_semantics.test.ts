@@ -142,6 +142,24 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
     assert.match((await send('PUT', path, { 'if-match': many })).body, 'at most 100');
   });
 
+  test(`${version}: gives a problem a code when the fault is one of HTTP`, async () => {
+    for (const [method, path, headers, status, code] of [
+      ['PUT', '/v1/kv/missing', { 'if-match': '"1"' }, 412, 'PRECONDITION_FAILED'],
+      ['PUT', '/v1/kv/missing', { 'if-match': '1' }, 400, 'INVALID_ARGUMENT'],
+      ['GET', '/v1/kv/%ff', {}, 400, 'INVALID_ARGUMENT'],
+      ['GET', '/v1/nothing', {}, 404, 'UNSUPPORTED'],
+      ['PATCH', '/v1/kv/missing', {}, 405, 'UNSUPPORTED'],
+    ] as const) {
+      const { detail, ...rest } = JSON.parse((await send(method, path, headers)).body);
+      assert.equal(rest, { status, code, retryable: false, maybeApplied: false }, detail);
+    }
+  });
+
+  test(`${version}: writes only a missing key when If-Match is "0"`, async () => {
+    const create = () => send('PUT', `/v1/kv/zero-${encodeURIComponent(version)}`, { 'if-match': '"0"' });
+    assert.equal([(await create()).status, (await create()).status], [200, 412]);
+  });
+
   test(`${version}: joins a list that comes in several lines`, async () => {
     const accept = ['text/plain', 'application/json'];
     assert.is((await send('GET', path, { accept })).headers['content-type'], 'application/json');

@@ -40,11 +40,11 @@ export function errorHeaders(error: unknown): Headers {
     'Nats-Service-Error-Code': String(status),
     'Nats-Service-Error': String(body['detail']).replace(/\s+/g, ' '),
   };
-  if (!(error instanceof KvError)) return headers;
+  if (!('retryable' in body)) return headers;
   return {
     ...headers,
-    'Kvorum-Code': error.code,
-    'Kvorum-Retryable': String(error.retryable),
-    'Kvorum-Maybe-Applied': String(error.maybeApplied),
+    'Kvorum-Code': String(body['code']),
+    'Kvorum-Retryable': String(body['retryable']),
+    'Kvorum-Maybe-Applied': String(body['maybeApplied']),
   };
 }

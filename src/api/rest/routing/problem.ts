@@ -53,12 +53,20 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   TIMEOUT: 504,
 };
 
-/** An HTTP-level error that has no Kvorum error code, such as an unknown route. */
+/** An unknown route is not NOT_FOUND, which clients take for a missing key. */
+const HTTP_CODES = {
+  400: 'INVALID_ARGUMENT',
+  404: 'UNSUPPORTED',
+  405: 'UNSUPPORTED',
+  412: 'PRECONDITION_FAILED',
+} as const;
+
+/** An HTTP-level error, such as an unknown route. Its code follows from its status. */
 export class HttpProblem extends Error {
-  readonly status: number;
+  readonly status: keyof typeof HTTP_CODES;
   readonly headers: HttpHeaders;
 
-  constructor(status: number, detail: string, headers: HttpHeaders = {}) {
+  constructor(status: keyof typeof HTTP_CODES, detail: string, headers: HttpHeaders = {}) {
     super(detail);
     this.status = status;
     this.headers = headers;
@@ -78,8 +86,11 @@ export interface Problem {
 
 export function problemOf(error: unknown): Problem {
   const detail = shortened(messageOf(error), MAX_DETAIL_LENGTH);
-  if (error instanceof HttpProblem)
-    return { status: error.status, headers: error.headers, body: { status: error.status, detail } };
+  if (error instanceof HttpProblem) {
+    const { status, headers } = error;
+    const body = { status, code: HTTP_CODES[status], detail, retryable: false, maybeApplied: false };
+    return { status, headers, body };
+  }
   if (!(error instanceof KvError))
     return { status: 500, headers: {}, body: { status: 500, code: 'INTERNAL', detail } };
   const { code, retryable, maybeApplied, details } = error;
