@@ -67,18 +67,13 @@ export class TlsCredentials {
     this.#listeners.clear();
   }
 
-  /** Rereads the files now, changed or not. Logs a failure instead of throwing. */
-  reload(): void {
-    this.#load(filesVersion(this.#options.files), true);
-  }
-
   #poll(): void {
     const version = filesVersion(this.#options.files);
-    if (version !== this.#version || this.#failure !== undefined) this.#load(version, false);
+    if (version !== this.#version || this.#failure !== undefined) this.#load(version);
     this.#warnOfExpiry();
   }
 
-  #load(version: string, isRequested: boolean): void {
+  #load(version: string): void {
     const { files, logger } = this.#options;
     const earlier = this.#material;
     try {
@@ -88,7 +83,7 @@ export class TlsCredentials {
       const last = this.#failure;
       const isLogged = last?.reason === reason && last.isLogged;
       // A certificate and its key are not replaced atomically, so wait until the files stop changing.
-      const isDue = isRequested || (last?.version === version && !isLogged);
+      const isDue = last?.version === version && !isLogged;
       this.#failure = { version, reason, isLogged: isLogged || isDue };
       if (isDue) logger.error('changed certificates do not fit: the earlier ones stay in use', { reason });
       return;

@@ -13,8 +13,6 @@ export interface ServerSecurity {
   readonly peerTls: PeerTls | undefined;
   /** Undefined if only simple tokens are used. */
   readonly jwt: JwtTokens | undefined;
-  /** Rereads certificates, authorities and revocation lists now. Logs failures instead of throwing. */
-  reload(): void;
   close(): void;
 }
 
@@ -31,10 +29,7 @@ export async function openSecurity(config: Config, ports: Ports, logger: Logger)
   try {
     const tls = track(openClientTls({ config, ports, logger }));
     const peerTls = track(openPeerTls(config, ports, logger));
-    const reload = (): void => {
-      for (const part of [tls, peerTls]) part?.credentials?.reload();
-    };
-    return { tls, peerTls, jwt: track(await openJwt(config, ports, logger)), reload, close };
+    return { tls, peerTls, jwt: track(await openJwt(config, ports, logger)), close };
   } catch (error) {
     close();
     throw error;
