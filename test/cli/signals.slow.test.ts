@@ -1,6 +1,7 @@
 /** Tests `serve`, `local` and `backup start` under signals, and with output that can't be written. */
 // waits: for processes to start and end
 import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { closeSync, constants, existsSync, openSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -68,17 +69,18 @@ function onTerminal(args: readonly string[]) {
   const child = spawn('script', ['-qec', script, '/dev/null'], { env });
   whenTestEnds(() => child.kill('SIGKILL'));
   let output = '';
+  const pidOf = (): number => Number(/pid (\d+)\s/.exec(output)?.[1]);
   child.stdout.on('data', (bytes) => {
     output += bytes;
+    // Register the command at once, so that it is killed even if the awaited output never comes.
+    if (pidOf() > 0) killOnExit(pidOf());
   });
   return {
     child,
     /** Waits for the output to match, and returns the command's pid. */
     async shows(pattern: RegExp): Promise<number> {
       await until(() => pattern.test(output), `${pattern} on the terminal`, WAIT_MS);
-      const pid = Number(/pid (\d+)/.exec(output)?.[1]);
-      killOnExit(pid);
-      return pid;
+      return pidOf();
     },
     endsWithStatusZero: () => until(() => existsSync(`${directory}/status-0`), 'exit status 0', WAIT_MS),
   };
@@ -115,6 +117,25 @@ for (const [what, output] of [
     assert.is((await backup.stop()).status, 0);
     assert.is((await node.stop()).status, 0);
   });
+
+test('stops in order when SIGTERM arrives twice under a parent such as `local`', async () => {
+  const probes = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const env = { ...process.env, KVORUM_PROBES_LISTEN: probes, KVORUM_PROBES_DRAIN_MS: '2000' };
+  const { args } = await nodePlace();
+  const node = spawn(process.execPath, [UNMEASURED_MAIN, ...args], {
+    env: { ...env, NODE_V8_COVERAGE: undefined },
+    stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
+  });
+  whenTestEnds(() => node.kill('SIGKILL'));
+  await once(node, 'message', { signal: AbortSignal.timeout(WAIT_MS) });
+  node.kill('SIGTERM');
+  // Two signals that are pending at once count as one.
+  const isStopping = async () => /stopping/.test(await (await fetch(`http://${probes}/readyz`)).text());
+  await eventually('the node stops', async () => (await isStopping()) || undefined, WAIT_MS);
+  node.kill('SIGTERM');
+  await until(() => (node.exitCode ?? node.signalCode) !== null, 'the node ends', WAIT_MS);
+  assert.is(node.exitCode, 0);
+});
 
 test('logs text on a terminal, and stops in order when the terminal closes or is paused', async () => {
   const { args, endpoint } = await nodePlace();
