@@ -238,6 +238,7 @@ async function startNodeAndDoors(
   const observers = callObservers({ config, logger, clock, service: node.service, tracer });
   const audit = await openAuditTrail(config.audit, { ports, logger, bus, ...node.identity }).catch(stopNode);
   onReplaced = audit.recordReplacement;
+  guards.tls.onRefused(audit.recordRefusedCertificate);
   const logins = new FailedLogins(config.rates);
   const limits = [logins, new CallerRateLimiter(config.rates), rates];
   audit.addMetrics(metrics.registry);

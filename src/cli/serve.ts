@@ -119,6 +119,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     logger.warn(`${certsDir} has no audit-key.pem, so this node keeps no signed audit log`, {
       correctWith: `kvorum certs init --dir ${certsDir}`,
     });
+  if (certsDir !== undefined) await warnOfMissingRevocationList(config, logger);
   tracing = await loadTracing(process.env);
   const serverOptions: ServerOptions = {
     path: options.data,
@@ -161,6 +162,17 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     `kvorum: this node was removed from its cluster and has stopped [REMOVED]. To add it as a new member, start it with an empty directory and --join; what is in ${options.data} is of no use to it.`,
   );
   process.exit(0);
+}
+
+/** A folder of 0.2.0 has no list until something is revoked, so the node starts all the same. */
+async function warnOfMissingRevocationList({ tls, peerTls }: Config, logger: Logger): Promise<void> {
+  const { defaultCrlFile } = await import('../tls/tls_files.ts');
+  const lists = [tls, peerTls].map((one) => one.crlFile ?? defaultCrlFile({ caFile: one.trustedCaFile }));
+  for (const list of new Set(lists))
+    if (list !== undefined && !existsSync(list))
+      logger.warn(`${list} is missing, so this node accepts revoked certificates`, {
+        correctWith: 'copy it from another node; if nothing was ever revoked, run `kvorum certs revoke`',
+      });
 }
 
 async function joinAs(globals: GlobalOptions, config: Config): Promise<ServerOptions['joinAs']> {

@@ -6,7 +6,7 @@
 import { resolve } from 'node:path';
 import { AuditLog } from '../audit/audit_log.ts';
 import { AuditMiddleware } from '../audit/audit_middleware.ts';
-import { jsonText, toAuditText } from '../audit/audit_text.ts';
+import { jsonText, textField, toAuditText } from '../audit/audit_text.ts';
 import { HeadSigner } from '../audit/head_keys.ts';
 import { withRecordedWatches } from '../audit/recorded_watches.ts';
 import { messageOf } from '../errors.ts';
@@ -23,6 +23,7 @@ import type { Service } from '../service/service.ts';
 import type { AuditSettings } from '../settings/audit_settings.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import { addAuditMetrics } from './metrics/audit_metrics.ts';
+import type { OnRefusedCertificate } from './security/client_tls.ts';
 
 export interface AuditTrail {
   /** Must come before any middleware that can reject a call, so that rejections are recorded too. */
@@ -32,6 +33,8 @@ export interface AuditTrail {
   addMetrics(metrics: Metrics): void;
   /** Records an automatic member replacement, which has no client call to audit. */
   recordReplacement(change: MemberReplaced): void;
+  /** Records a certificate that is refused before its client reaches a door. */
+  readonly recordRefusedCertificate: OnRefusedCertificate;
   /** Call after the doors are closed. Never throws. */
   close(): Promise<void>;
 }
@@ -49,6 +52,7 @@ const NO_AUDIT_TRAIL: AuditTrail = {
   wrapService: (service) => service,
   addMetrics: () => undefined,
   recordReplacement: () => undefined,
+  recordRefusedCertificate: () => undefined,
   close: async () => undefined,
 };
 
@@ -92,6 +96,11 @@ export async function openAuditTrail(
         'memberReplace',
         `"event":"cluster","operation":"memberReplace",${memberFields},"silentSeconds":${silentSeconds},"outcome":"${error?.code ?? 'OK'}"`,
       );
+    },
+    recordRefusedCertificate(name, address, reason) {
+      const who = textField('user', name) + textField('address', address);
+      const outcome = `"result":"AUTH_FAILED"${textField('reason', reason)}`;
+      log.add('certificate', `"event":"call"${who},"operation":"certificate",${outcome}`);
     },
     async close() {
       middleware.flush();

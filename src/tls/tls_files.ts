@@ -111,7 +111,7 @@ function expiryOf({ subject, validTo }: X509Certificate, what: Expiry['what'], f
   return { what, file, subject, untilMs: Date.parse(validTo) };
 }
 
-const defaultCrlFile = ({ caFile }: TlsFiles): string | undefined =>
+export const defaultCrlFile = ({ caFile }: TlsFiles): string | undefined =>
   caFile === undefined ? undefined : join(dirname(caFile), CRL_FILE_NAME);
 
 function findRevocationList(files: TlsFiles): string | undefined {

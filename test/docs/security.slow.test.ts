@@ -4,7 +4,6 @@ import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { COMMAND_NAME } from '../../src/cli/command_name.ts';
 import { type ConnectOptions, connect } from '../../src/index.ts';
 import { requireBinaries } from '../binaries.ts';
 import { text } from '../bytes.ts';
@@ -60,7 +59,10 @@ test('three commands start a cluster that serves root, refuses strangers and kee
 
   const printed = (pattern: RegExp): string => pattern.exec(cluster.stdout)![1]!;
   const runPrinted = async (pattern: RegExp): Promise<string> => {
-    const line = printed(pattern).replace(COMMAND_NAME, `"${process.execPath}" "${UNMEASURED_MAIN}"`);
+    const line = printed(pattern).replace(
+      /^('[^']*\/kvorum'|\S*\/kvorum)/,
+      `"${process.execPath}" "${UNMEASURED_MAIN}"`,
+    );
     return (await promisify(execFile)('bash', ['-c', line], { env: { ...process.env, ETCDCTL_API: '3' } }))
       .stdout;
   };

@@ -2,10 +2,11 @@
  * `kvorum audit`: verifies and prints a node's audit log. Reads the files directly, so the node need not be
  * running.
  *
- * `verify` exits with 0 if the log is intact, 1 if it is not, and 2 if it is unreadable or empty.
+ * `verify` exits with 0 if the log is intact, 1 if it is not, and 2 if it is unreadable or empty, or the
+ * command line is wrong.
  */
 
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { ChainedRecord } from '../../audit/chain.ts';
 import type { RecordPosition, VerifyResult } from '../../audit/verify_log.ts';
@@ -13,7 +14,8 @@ import { KvError, messageOf } from '../../errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { escapeJson, oneLine } from '../../observability/text_lines.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
-import type { GlobalOptions } from '../endpoints.ts';
+import { signingFiles } from '../certificates/folder_layout.ts';
+import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { fail, print, printJson } from '../terminal/output.ts';
 import { parseTimestamp } from '../terminal/timestamps.ts';
 
@@ -46,17 +48,19 @@ export function addAuditCommands(program: Command): void {
     .argument('<directory>', 'the folder of the log')
     .option(
       '--key <file>',
-      'public key or certificate of audit.signKeyFile, in PEM; may be repeated',
+      'public key or certificate of audit.signKeyFile, in PEM; may be repeated (default: audit-pub.pem of --certs-dir)',
       collect,
       [],
     )
     .option('--head <hash:sequence>', 'a head that was noted before; may be repeated', collect, [])
-    .addHelpText('after', '\nExit status: 0 sound, 1 not sound, 2 unreadable or empty.')
+    .addHelpText('after', '\nExit status: 0 sound, 1 not sound, 2 unreadable, empty or wrong usage.')
+    .exitOverride((error) => process.exit(error.exitCode === 0 ? 0 : EXIT_UNREADABLE))
     .action(async (directory: string, flags: VerifyFlags) => {
       try {
         const hasCert = program.opts<GlobalOptions>().cert !== undefined;
         // A script may give its TLS options to every command. The private key then belongs to --cert.
         const key = flags.key.filter((file) => !(hasCert && readKey(file).includes('PRIVATE KEY')));
+        if (key.length === 0) key.push(...keysOfFolder(program.opts()));
         const result = await verify(directory, { ...flags, key });
         if (isJson()) printJson(result);
         else print(formatVerdict(result, key.length > 0));
@@ -119,6 +123,21 @@ export function addAuditCommands(program: Command): void {
     verifyCommand.setOptionValue('key', collect(file, verifyCommand.opts<VerifyFlags>().key)),
   );
   program.on('option:user', (name: string) => showCommand.setOptionValue('user', name));
+  // The program, too, is what reports a --key without a value.
+  program.exitOverride(({ code }) => {
+    if (code === 'commander.optionMissingArgument' && process.argv.join(' ').includes(' audit verify '))
+      process.exit(EXIT_UNREADABLE);
+  });
+}
+
+/** KVORUM_CERTS_DIR may name the folder of a client, which has no such key. */
+function keysOfFolder(globals: GlobalOptions): string[] {
+  const folder = certsDirOf(globals);
+  if (folder === undefined) return [];
+  const { certFile } = signingFiles(folder, 'audit');
+  if (existsSync(certFile)) return [certFile];
+  if (globals.certsDir === undefined) return [];
+  throw new KvError('NOT_FOUND', `${certFile} is missing: name the public key with --key`);
 }
 
 async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResult> {

@@ -5,10 +5,10 @@
  * Invariant: `initFolder` never overwrites a file.
  */
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
-import { existsSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { hostname } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import {
   type CertificateAndKey,
   type CertificateOptions,
@@ -23,10 +23,11 @@ import {
   issueRevocationList,
   readRevocationList,
 } from '../../certificates/revocation_list.ts';
-import { KvError } from '../../errors.ts';
+import { KvError, messageOf } from '../../errors.ts';
 import { isNatsName } from '../../foundation/address.ts';
 import { COMMAND_NAME } from '../command_name.ts';
-import { makeFolder, readBytes, readCertificate, writeFiles } from './certificate_files.ts';
+import { note } from '../terminal/output.ts';
+import { makeFolder, type NewFile, readBytes, readCertificate, writeFiles } from './certificate_files.ts';
 import { authorityFiles, type FilePair, holderFiles, SHARED_NODE, signingFiles } from './folder_layout.ts';
 
 /** Node certificates carry the URI `kvorum://CLUSTER/ID`. The CA certificate carries `kvorum://CLUSTER`. */
@@ -72,6 +73,7 @@ export function initFolder(directory: string, request: FolderRequest): Initializ
       'INVALID_ARGUMENT',
       `${node.certFile} is there already, but not for ${newHost}: replace it with \`${COMMAND_NAME} certs node --dir ${directory} --name ${SHARED_NODE} --host LIST\``,
     );
+  const isNew = !exists(ca);
   const made: [string[], string][] = [];
   const make = (files: string[], purpose: string, write: () => unknown): void => {
     if (files.some((file) => existsSync(file))) return;
@@ -79,7 +81,7 @@ export function initFolder(directory: string, request: FolderRequest): Initializ
     made.push([files, purpose]);
   };
   make(Object.values(ca), 'the authority', () => makeAuthorityFiles(directory, cluster ?? 'main', days));
-  make([join(directory, CRL_FILE_NAME)], 'the revocation list, empty', () => revoke(directory, []));
+  make([join(directory, CRL_FILE_NAME)], 'the revocation list, empty', () => revoke(directory, [], isNew));
   make(Object.values(node), `all nodes at ${[...new Set(hosts)].join(', ')}`, () =>
     issueForNode(directory, { hosts, name: SHARED_NODE }),
   );
@@ -100,7 +102,7 @@ const exists = ({ certFile, keyFile }: FilePair): boolean => existsSync(certFile
 
 const localHosts = (): string[] => [...LOCAL_HOSTS, ...[hostname()].filter(isHost)];
 
-export const authorityExistsError = ({ certFile, keyFile }: FilePair): KvError =>
+const authorityExistsError = ({ certFile, keyFile }: FilePair): KvError =>
   new KvError(
     'INVALID_ARGUMENT',
     `${existsSync(certFile) ? certFile : keyFile} is there already, and an authority is never overwritten. For another one: --dir FOLDER`,
@@ -183,7 +185,7 @@ export interface Revoked {
 }
 
 /** Adds certificates to the revocation list. With no files, reissues the list with its existing entries. */
-export function revoke(directory: string, files: readonly string[]): Revoked {
+export function revoke(directory: string, files: readonly string[], isNewAuthority = false): Revoked {
   const authority = readAuthority(directory);
   const list = join(directory, CRL_FILE_NAME);
   const earlier = existsSync(list) ? readBytes(list).toString() : undefined;
@@ -191,11 +193,20 @@ export function revoke(directory: string, files: readonly string[]): Revoked {
   const text = issueRevocationList(authority, pems, { nowMs: Date.now(), earlier });
   const before = earlier === undefined ? [] : serialsOf(earlier);
   writeFiles([{ path: list, text }], true);
+  if (earlier === undefined && !isNewAuthority)
+    note(
+      `kvorum: ${list} was missing and is made anew: certificates that were revoked before are valid again`,
+    );
+  const serials = serialsOf(text);
+  for (const file of files)
+    for (const serial of replacedSerials(directory, basename(file)))
+      if (!serials.includes(serial))
+        note(`an earlier certificate is not revoked: ${join(directory, basename(file))}.${serial}`);
   const certificates = pems.map((pem) => {
     const { raw, serialNumber: serial } = new X509Certificate(pem);
     return { name: namesOf(raw).commonName ?? '', serial, isNew: !before.includes(serial) };
   });
-  return { list, count: serialsOf(text).length, certificates };
+  return { list, count: serials.length, certificates };
 }
 
 const serialsOf = (list: string): readonly string[] =>
@@ -245,14 +256,44 @@ function issue(
   files: FilePair,
   options: Omit<CertificateOptions, 'nowMs'>,
 ): IssuedFiles {
-  save(files, issueCertificate(authority, { ...options, nowMs: Date.now() }), true);
+  const issued = issueCertificate(authority, { ...options, nowMs: Date.now() });
+  const kept = copyOf(files.certFile);
+  save(files, issued, true, kept);
+  for (const { path } of kept) note(`the earlier certificate stays valid unless it is revoked: ${path}`);
   return describe(files);
 }
 
-function save({ certFile, keyFile }: FilePair, issued: CertificateAndKey, mayReplace: boolean): void {
+/** Returns a copy of a certificate under the name FILE.SERIAL, because revoking needs the file. */
+function copyOf(certFile: string): NewFile[] {
+  if (statSync(certFile, { throwIfNoEntry: false })?.isFile() !== true) return [];
+  try {
+    const earlier = certificateIn(certFile);
+    return [{ path: `${certFile}.${earlier.serialNumber}`, text: earlier.toString() }];
+  } catch (error) {
+    // Issuing again is the remedy for a damaged file.
+    note(`the earlier certificate is not kept: ${messageOf(error)}`);
+    return [];
+  }
+}
+
+/** Returns the serial numbers of the copies that `issue` has kept of a file. */
+function replacedSerials(directory: string, fileName: string): string[] {
+  const start = `${fileName}.`;
+  return readdirSync(directory)
+    .filter((name) => name.startsWith(start) && /^[0-9A-F]+$/.test(name.slice(start.length)))
+    .map((name) => name.slice(start.length));
+}
+
+function save(
+  { certFile, keyFile }: FilePair,
+  issued: CertificateAndKey,
+  mayReplace: boolean,
+  copies: readonly NewFile[] = [],
+): void {
   writeFiles(
     [
       { path: keyFile, text: issued.keyPem, secret: true },
+      ...copies,
       { path: certFile, text: issued.certificatePem },
     ],
     mayReplace,

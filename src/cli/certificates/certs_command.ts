@@ -6,7 +6,7 @@ import { COMMAND_NAME } from '../command_name.ts';
 import { certsDirOf, type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { fail, note, print, printJson, table } from '../terminal/output.ts';
 import type { IssuedFiles } from './certificate_folder.ts';
-import { authorityFiles, DEFAULT_FOLDER } from './folder_layout.ts';
+import { DEFAULT_FOLDER } from './folder_layout.ts';
 
 interface Flags {
   dir?: string;
@@ -54,13 +54,17 @@ export function addCertsCommands(program: Command): void {
     .option('--days <n>', 'how long the authority is valid (default 3650)')
     .addHelpText('after', '\nExample:\n  kvorum certs init --dir ./certs --host 10.0.0.1,10.0.0.2,10.0.0.3')
     .action(async (flags: Flags & { cluster?: string; host?: string }) => {
-      const { initFolder, authorityExistsError } = await loadFolderModule();
+      const { initFolder } = await loadFolderModule();
       const folder = folderOf(flags);
       const request = { cluster: flags.cluster, hosts: hostsOf(flags.host), days: daysOf(flags) };
       const { authority, made } = initFolder(folder, request);
-      if (made.length === 0) throw authorityExistsError(authorityFiles(folder));
-      report(authority, { made: made.flatMap(([files]) => files) });
       const where = shellQuote(folder);
+      if (made.length === 0)
+        throw new KvError(
+          'INVALID_ARGUMENT',
+          `${authority.certificate} is there already, and the folder is complete: use it with --certs-dir ${where}, or add a user with \`${COMMAND_NAME} certs client --dir ${where} NAME\``,
+        );
+      report(authority, { made: made.flatMap(([files]) => files) });
       note(`${table([['made', 'for'], ...made.map(([files, purpose]) => [files.join(' '), purpose])])}
 Keep ca-key.pem secret: with it anyone can make certificates. Nodes do not need it.
 Next, a cluster on this machine:

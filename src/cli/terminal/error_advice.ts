@@ -84,6 +84,15 @@ const RULES: readonly Rule[] = [
   },
   { codes: ['CONFIG_INVALID'], command: /^(?!serve|config|local)/, message: /^(?!.*wrong configuration)/ },
   {
+    message: /^the client certificate names/,
+    advice:
+      'As root, add that user with `kvorum user add NAME --no-password`, and give it a role with `kvorum user grant-role`.',
+  },
+  {
+    message: /refuses the certificate of .*: CERT_(REVOKED|HAS_EXPIRED)/,
+    advice: 'The user needs a new certificate: `kvorum certs client NAME` issues one.',
+  },
+  {
     codes: ['AUTH_FAILED', 'UNAUTHENTICATED'],
     message: /certificate/,
     advice: 'Check --cacert, --cert and --key.',

@@ -68,6 +68,9 @@ export interface ClientTlsOptions {
   readonly logger: Logger;
 }
 
+/** `name` is what the certificate claims, which nobody may have verified. */
+export type OnRefusedCertificate = (name: string, address: string | undefined, reason: string) => void;
+
 export interface ClientTls {
   /** Listens on TCP. Accepts TLS connections and, if allowed, plaintext ones. */
   readonly listen: Listen;
@@ -77,6 +80,8 @@ export interface ClientTls {
   readonly bounds: RejectionLog;
   /** Calls `listener` after each change of certificates, authorities or revocation lists. */
   onChange(listener: () => void): void;
+  /** Sets the listener for certificates that are refused, or revoked while in use. */
+  onRefused(listener: OnRefusedCertificate): void;
   close(): void;
 }
 
@@ -87,18 +92,27 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
   if (mode === 'off')
     return {
       ...{ bounds, listen: listenTcp, credentials: undefined },
-      ...{ onChange: () => undefined, close: () => undefined },
+      ...{ onChange: () => undefined, onRefused: () => undefined, close: () => undefined },
     };
   const { certFile, keyFile, trustedCaFile: caFile, crlFile } = config.tls;
   const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
   const { maxConnections: maxWaiting, maxConnectionsPerAddress } = config.server;
   const addresses = new ConnectionCounts(maxConnectionsPerAddress);
   const authenticated = new Set<TLSSocket>();
+  let onRefused: OnRefusedCertificate | undefined;
+  const recordRefusal = ({ remoteAddress }: Socket, { name, refusal }: CertificateCheck): void => {
+    if (refusal === undefined) return;
+    // The log has one line a minute for each summary, so other refusals must not hide a revoked client.
+    const isRevoked = refusal.message.endsWith('CERT_REVOKED');
+    const summary = isRevoked ? 'its certificate was revoked' : 'its connection is not secure enough';
+    bounds.record('tls', summary, remoteAddress, refusal.message);
+    if (name !== undefined) onRefused?.(name, remoteAddress, refusal.message);
+  };
   // The doors ask clients to reconnect, which a revoked one need not do.
   credentials.onChange(() => {
     for (const socket of authenticated) {
       if (!credentials.material.revocations.includesPeerOf(socket)) continue;
-      bounds.record('tls', 'its certificate was revoked', socket.remoteAddress);
+      recordRefusal(socket, checkClientCertificate(socket, clientCertificates, 'CERT_REVOKED'));
       socket.destroy();
     }
   });
@@ -114,6 +128,9 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
     bounds,
     credentials,
     onChange: (listener) => void credentials.onChange(listener),
+    onRefused(listener) {
+      onRefused = listener;
+    },
     close: () => credentials.close(),
     async listen(address, events) {
       const pending = new PendingConnections({ ports, maxWaiting, addresses, bounds });
@@ -133,7 +150,7 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
             events.accept(Object.assign(stream, { certificateName: name }));
             return;
           }
-          bounds.record('tls', 'its connection is not secure enough', stream.remoteAddress, refusal.message);
+          recordRefusal(stream, { name, refusal });
           rejectConnection(stream, refusal);
         },
         onRejected: (reason, remote) => bounds.record('tls', 'its TLS handshake failed', remote, reason),
