@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { build } from 'esbuild';
 import { bundleOptions, root } from './bundling.js';
 
-for (const thread of ['storage/tables/jobs/job_worker', 'threads/reader_worker']) {
+for (const thread of ['storage/tables/jobs/job_worker', 'api/threads/reader_worker']) {
   const { outputFiles } = await build({
     ...bundleOptions,
     // A worker started from a string can resolve no package.

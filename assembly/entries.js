@@ -20,7 +20,10 @@ await build({
   ...bundleOptions,
   // The pino logger is a separate module, so bundlers can drop it and pino when unused. Neither pino nor the
   // NATS library can be bundled into an ES module.
-  entryPoints: [...entryPoints, { in: 'build/src/observability/pino_logger.js', out: 'pino_logger' }],
+  entryPoints: [
+    ...entryPoints,
+    { in: 'build/src/foundation/observability/pino_logger.js', out: 'pino_logger' },
+  ],
   external: [...bundleOptions.external, '#load_pino'],
   plugins: [replaceModule('load_pino.js', "export { loadPino } from '#load_pino';")],
   outdir: 'build/esm',

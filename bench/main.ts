@@ -7,7 +7,7 @@
 
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
-import { messageOf } from '../src/errors.ts';
+import { messageOf } from '../src/foundation/errors.ts';
 import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
 import { compareWith } from './compare.ts';

@@ -12,8 +12,12 @@ import { join } from 'node:path';
 import { connect as connectTls, createSecureContext, type SecureContext } from 'node:tls';
 import { fileURLToPath } from 'node:url';
 import { connect } from 'kvorum';
-import { type CertificateAndKey, issueCertificate, makeAuthority } from '../src/certificates/authority.ts';
-import { readTlsFiles } from '../src/tls/tls_files.ts';
+import {
+  type CertificateAndKey,
+  issueCertificate,
+  makeAuthority,
+} from '../src/security/certificates/authority.ts';
+import { readTlsFiles } from '../src/security/tls/tls_files.ts';
 import { MANY_CALLERS } from './cluster.ts';
 import { compareInterleaved } from './interleaved.ts';
 import { type KvorumCluster, startKvorum } from './kvorum_cluster.ts';

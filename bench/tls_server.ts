@@ -3,7 +3,7 @@
  * PORT CA CERTIFICATE KEY`.
  */
 import { createServer } from 'node:tls';
-import { readTlsFiles } from '../src/tls/tls_files.ts';
+import { readTlsFiles } from '../src/security/tls/tls_files.ts';
 
 const [, , port, caFile = '', certFile = '', keyFile = ''] = process.argv;
 

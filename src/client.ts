@@ -12,6 +12,6 @@ export type * from './client/types/maintenance_types.ts';
 export type * from './client/types/snapshot_types.ts';
 export type * from './client/types/store_types.ts';
 export { connect } from './connect.ts';
-export { type ErrorCode, KvError } from './errors.ts';
-export type { TlsOptions } from './tls/tls_options.ts';
+export { type ErrorCode, KvError } from './foundation/errors.ts';
+export type { TlsOptions } from './security/tls/tls_options.ts';
 export type { AdminAction } from './wire/commands/actions.ts';

@@ -5,14 +5,14 @@ import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { CODEC, FLAG, TIMEOUT } from './client/requests/option_names.ts';
 import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
 import type { Codec, Store, Value } from './client/types/store_types.ts';
-import { closeOnExit } from './embedded/close_on_exit.ts';
-import { KvError } from './errors.ts';
 import { isNatsName, parseEndpoints } from './foundation/address.ts';
-import { ANY_NODE, addressOfNode, natsDialer } from './nats/client_dial.ts';
+import { KvError } from './foundation/errors.ts';
+import { ANY_NODE, addressOfNode, natsDialer } from './foundation/nats/client_dial.ts';
+import type { Dial } from './foundation/streams/byte_stream.ts';
+import { dialTcpUnref } from './foundation/streams/net_streams.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
-import type { Dial } from './streams/byte_stream.ts';
-import { dialTcpUnref } from './streams/net_streams.ts';
-import type { TlsOptions } from './tls/tls_options.ts';
+import type { TlsOptions } from './security/tls/tls_options.ts';
+import { closeOnExit } from './wiring/embedded/close_on_exit.ts';
 
 /** Decoding options: a codec for values, and text keys. */
 type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
@@ -85,7 +85,7 @@ export async function resolveTransport({
   if (!wantsTls && secure !== true) return { endpoints, dial: dialTcpUnref };
   const options = tls === undefined || tls === true ? {} : TLS_OPTIONS.check(tls as TlsOptions, strict);
   // Imported lazily, because plaintext clients do not need it.
-  const { tlsDialer } = await import('./tls/tls_dialer.ts');
+  const { tlsDialer } = await import('./security/tls/tls_dialer.ts');
   return { endpoints, dial: tlsDialer(options) };
 }
 
@@ -112,7 +112,7 @@ async function connectOverNats(options: ConnectOptions, nats: NatsConnectOptions
   if (!isNatsName(cluster))
     throw new KvError('INVALID_ARGUMENT', 'nats.cluster has up to 64 letters, digits, - and _');
   const ports = realPorts();
-  const { NatsBus } = await import('./nats/nats_bus.ts');
+  const { NatsBus } = await import('./foundation/nats/nats_bus.ts');
   const bus = new NatsBus({ ...server, name: options.name ?? 'kvorum-js', ports });
   const { dial, close } = natsDialer(bus, cluster, ports);
   return connectWith({ ...options, endpoints: [ANY_NODE] }, ports, {

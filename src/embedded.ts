@@ -6,6 +6,9 @@
 
 import { resolve } from 'node:path';
 import { MemoryNetwork } from '../transports/memory.ts';
+import { getMany } from './api/threads/get_many.ts';
+import { ReaderHub } from './api/threads/reader_hub.ts';
+import { ReaderThread } from './api/threads/reader_thread.ts';
 import { checkedCodec } from './client/codecs.ts';
 import { withSignalAndTimeout } from './client/requests/call_options.ts';
 import { storedKeyOf } from './client/requests/key_range.ts';
@@ -15,26 +18,23 @@ import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
 import { createStore } from './client/store.ts';
 import { tracedChannel } from './client/traced_channel.ts';
 import type { CallOptions, Codec, Key, Store, Value } from './client/types/store_types.ts';
-import { type Config, type ConfigInput, parseConfig } from './config.ts';
-import { closeOnExit, keepProcessAlive } from './embedded/close_on_exit.ts';
-import { EmbeddedChannel } from './embedded/embedded_channel.ts';
-import { KvError } from './errors.ts';
+import { KvError } from './foundation/errors.ts';
+import type { Logger } from './foundation/observability/logger.ts';
+import { processWarnings } from './foundation/observability/process_warnings.ts';
+import { withTimerBoundary } from './foundation/observability/timer_boundary.ts';
+import type { Tracer } from './foundation/observability/tracing/tracer.ts';
+import type { Ports } from './foundation/ports.ts';
+import { type Config, type ConfigInput, parseConfig } from './foundation/settings/config.ts';
 import { VERSION } from './foundation/version.ts';
 import { singleNodeIdentity } from './node/directory/founding.ts';
 import { KvorumNode } from './node/node.ts';
-import type { Logger } from './observability/logger.ts';
-import { processWarnings } from './observability/process_warnings.ts';
-import { withTimerBoundary } from './observability/timer_boundary.ts';
-import type { Tracer } from './observability/tracing/tracer.ts';
-import type { Ports } from './ports.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
 import { MemoryDisk } from './storage/disk/memory_disk.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
 import { processMemory } from './storage/process_memory.ts';
 import { SharedReads } from './storage/shared/shared_reads.ts';
-import { getMany } from './threads/get_many.ts';
-import { ReaderHub } from './threads/reader_hub.ts';
-import { ReaderThread } from './threads/reader_thread.ts';
+import { closeOnExit, keepProcessAlive } from './wiring/embedded/close_on_exit.ts';
+import { EmbeddedChannel } from './wiring/embedded/embedded_channel.ts';
 
 const OPEN_TIMEOUT_MS = 60_000;
 

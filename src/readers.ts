@@ -2,9 +2,10 @@
  * The entry point for application worker threads that read a store opened by another thread of the same
  * process.
  */
+
+import type { ReaderHandle } from './api/threads/mailbox.ts';
+import { Reader } from './api/threads/reader.ts';
 import { realPorts } from './real_ports.ts';
-import type { ReaderHandle } from './threads/mailbox.ts';
-import { Reader } from './threads/reader.ts';
 
 /**
  * Attaches this thread as a reader. Get `handle` from `store.readers[i].handle()` and send it by

@@ -15,8 +15,13 @@ import { resolveHost, resolveListenAddresses, type ServerAddresses } from '../tr
 import { StreamTransport } from '../transports/stream_transport.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { FLAG } from './client/requests/option_names.ts';
-import { type Config, type ConfigInput, parseConfig } from './config.ts';
-import { KvError } from './errors.ts';
+import { KvError } from './foundation/errors.ts';
+import { BoundedWarnings } from './foundation/observability/bounded_warnings.ts';
+import type { Logger } from './foundation/observability/logger.ts';
+import { processWarnings } from './foundation/observability/process_warnings.ts';
+import { withTimerBoundary } from './foundation/observability/timer_boundary.ts';
+import type { Tracer } from './foundation/observability/tracing/tracer.ts';
+import { type Config, type ConfigInput, parseConfig } from './foundation/settings/config.ts';
 import { VERSION } from './foundation/version.ts';
 import type { KvService } from './node/calls/kv_service.ts';
 import { AddressReconciler } from './node/directory/address_reconciler.ts';
@@ -24,31 +29,7 @@ import { initialMemberIdentity, singleNodeIdentity } from './node/directory/foun
 import type { Identity } from './node/directory/identity.ts';
 import { joinedConfiguration, startAutoPromotion } from './node/directory/joining.ts';
 import { KvorumNode } from './node/node.ts';
-import { BoundedWarnings } from './observability/bounded_warnings.ts';
-import type { Logger } from './observability/logger.ts';
-import { processWarnings } from './observability/process_warnings.ts';
-import { withTimerBoundary } from './observability/timer_boundary.ts';
-import type { Tracer } from './observability/tracing/tracer.ts';
 import { realPorts } from './real_ports.ts';
-import { type AuditTrail, openAuditTrail } from './server/audit_trail.ts';
-import { callObservers } from './server/call_observers.ts';
-import { openDoors } from './server/doors.ts';
-import { checkFounders, type Founders, requireOwnId, warnIfAlone, withOwnId } from './server/founders.ts';
-import { type JoinOptions, joinCluster } from './server/join.ts';
-import { serverMetrics } from './server/metrics/server_metrics.ts';
-import { PeerEventLogger } from './server/peer_event_logger.ts';
-import {
-  type NetworkOptions,
-  natsNameIn,
-  natsNameOfNode,
-  openBus,
-  ownPeerAddresses,
-  peerWays,
-} from './server/peer_ways.ts';
-import { openProbes, type Probes } from './server/probes.ts';
-import { warnOfInsecurePorts } from './server/security/insecure_ports.ts';
-import { warnIfReadable } from './server/security/readable_directory.ts';
-import { openSecurity, type ServerSecurity } from './server/security/server_security.ts';
 import { CallActivity } from './service/call_activity.ts';
 import { CallerRateLimiter } from './service/limits/caller_rates.ts';
 import { FailedLogins } from './service/limits/failed_logins.ts';
@@ -58,6 +39,31 @@ import { NodeDisk } from './storage/disk/node_disk.ts';
 import { processMemory } from './storage/process_memory.ts';
 import { maxCommandItems } from './wire/bytes/request_size.ts';
 import type { MemberAddRequest } from './wire/messages/messages.ts';
+import { type AuditTrail, openAuditTrail } from './wiring/server/audit_trail.ts';
+import { callObservers } from './wiring/server/call_observers.ts';
+import { openDoors } from './wiring/server/doors.ts';
+import {
+  checkFounders,
+  type Founders,
+  requireOwnId,
+  warnIfAlone,
+  withOwnId,
+} from './wiring/server/founders.ts';
+import { type JoinOptions, joinCluster } from './wiring/server/join.ts';
+import { serverMetrics } from './wiring/server/metrics/server_metrics.ts';
+import { PeerEventLogger } from './wiring/server/peer_event_logger.ts';
+import {
+  type NetworkOptions,
+  natsNameIn,
+  natsNameOfNode,
+  openBus,
+  ownPeerAddresses,
+  peerWays,
+} from './wiring/server/peer_ways.ts';
+import { openProbes, type Probes } from './wiring/server/probes.ts';
+import { warnOfInsecurePorts } from './wiring/server/security/insecure_ports.ts';
+import { warnIfReadable } from './wiring/server/security/readable_directory.ts';
+import { openSecurity, type ServerSecurity } from './wiring/server/security/server_security.ts';
 
 export interface ServerOptions {
   readonly path: string;

@@ -2,21 +2,9 @@
  * `kvorum/sim`: the deterministic simulator, for testing code that uses a store. docs/testing_your_app.md
  * shows how.
  */
-export type { ConfigInput } from './config.ts';
-export { KvError } from './errors.ts';
-export type { CheckResult, Undecided, Verdict } from './history/check_result.ts';
-export { pictureHtml } from './history/html_diagram.ts';
-export { type CheckOptions, checkHistory } from './history/linearizability.ts';
-export {
-  type EventType,
-  type HistoryEvent,
-  type Operation,
-  operationsOf,
-  parseHistory,
-} from './history/model/history.ts';
-export { MODEL_NAMES, MODELS, type Model } from './history/model/models.ts';
-export { resultText, sceneOfResult } from './history/report.ts';
-export type { Scene } from './history/scene.ts';
+
+export { KvError } from './foundation/errors.ts';
+export type { ConfigInput } from './foundation/settings/config.ts';
 export { type SchedulerLimits, SimulationError } from './sim/core/scheduler.ts';
 export { SeededRandom } from './sim/core/seeded_random.ts';
 export type { Lane, TraceEvent, TraceKind } from './sim/core/trace.ts';
@@ -31,6 +19,19 @@ export {
   parseFaultPlan,
 } from './sim/faults/fault_plan.ts';
 export { Hazards } from './sim/faults/hazards.ts';
+export type { CheckResult, Undecided, Verdict } from './sim/history/check_result.ts';
+export { pictureHtml } from './sim/history/html_diagram.ts';
+export { type CheckOptions, checkHistory } from './sim/history/linearizability.ts';
+export {
+  type EventType,
+  type HistoryEvent,
+  type Operation,
+  operationsOf,
+  parseHistory,
+} from './sim/history/model/history.ts';
+export { MODEL_NAMES, MODELS, type Model } from './sim/history/model/models.ts';
+export { resultText, sceneOfResult } from './sim/history/report.ts';
+export type { Scene } from './sim/history/scene.ts';
 export { InvariantViolated } from './sim/invariants/checks.ts';
 export type { BrokerLimits } from './sim/machines/message_broker.ts';
 export type { LinkFault } from './sim/machines/node_network.ts';

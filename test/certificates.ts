@@ -10,8 +10,8 @@ import {
   type CertificateOptions,
   issueCertificate,
   makeAuthority,
-} from '../src/certificates/authority.ts';
-import { issueRevocationList } from '../src/certificates/revocation_list.ts';
+} from '../src/security/certificates/authority.ts';
+import { issueRevocationList } from '../src/security/certificates/revocation_list.ts';
 
 /** Paths of a certificate and its key. */
 export interface CertificateFiles extends CertificateAndKey {

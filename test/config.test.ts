@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../src/config.ts';
-import { KvError } from '../src/errors.ts';
+import { KvError } from '../src/foundation/errors.ts';
+import { parseConfig } from '../src/foundation/settings/config.ts';
 import { test } from './suite.ts';
 
 /** Returns the error message for an invalid config. */

@@ -1,7 +1,7 @@
 /** Tests the parsing of human-readable durations. */
 import * as assert from 'uvu/assert';
-import { KvError } from '../src/errors.ts';
 import { formatDuration, parseDurationMs, parseRetentionMs } from '../src/foundation/durations.ts';
+import { KvError } from '../src/foundation/errors.ts';
 import { test } from './suite.ts';
 
 test('with a unit, in any case and with a space; without one they are milliseconds', () => {

@@ -11,7 +11,7 @@ import {
   isError,
   KvError,
   messageOf,
-} from '../src/errors.ts';
+} from '../src/foundation/errors.ts';
 import { test } from './suite.ts';
 
 test('numbers are unique and map back', () => {
@@ -42,7 +42,9 @@ test('errors of another realm, and of another copy of the package, are errors', 
   assert.is(messageOf(foreign), 'no such file');
   assert.is(asError(foreign), foreign);
   assert.not(isError({ message: 'looks like one' }));
-  const copy: typeof import('../src/errors.ts') = await import(`../src/errors.js?${'copy'}`);
+  const copy: typeof import('../src/foundation/errors.ts') = await import(
+    `../src/foundation/errors.js?${'copy'}`
+  );
   assert.is.not(copy.KvError, KvError);
   assert.instance(new copy.KvError('TIMEOUT', 'late'), KvError);
   assert.not.instance(new Error('other'), KvError);

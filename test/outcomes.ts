@@ -3,7 +3,7 @@
  * `thrownBy`.
  */
 import * as assert from 'uvu/assert';
-import { type ErrorCode, KvError } from '../src/errors.ts';
+import { type ErrorCode, KvError } from '../src/foundation/errors.ts';
 
 type Work = Promise<unknown> | (() => unknown);
 

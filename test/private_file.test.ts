@@ -6,7 +6,7 @@ import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import type { KvError } from '../src/errors.ts';
+import type { KvError } from '../src/foundation/errors.ts';
 import { checkPrivateFile, privateFileProblem } from '../src/foundation/private_file.ts';
 import { failureOf } from './outcomes.ts';
 import { test } from './suite.ts';

@@ -1,5 +1,5 @@
 /** A logger that records its lines, for tests that check log output. */
-import type { LogFields, Logger } from '../src/observability/logger.ts';
+import type { LogFields, Logger } from '../src/foundation/observability/logger.ts';
 
 export interface RecordedLine {
   readonly level: 'debug' | 'info' | 'warn' | 'error';

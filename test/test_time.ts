@@ -1,5 +1,5 @@
 /** A fake clock for tests. */
-import type { Ports, TimerHandle } from '../src/ports.ts';
+import type { Ports, TimerHandle } from '../src/foundation/ports.ts';
 import { realPorts } from '../src/real_ports.ts';
 
 /** A clock whose timers fire only when the test advances it. */

@@ -10,7 +10,7 @@
  * no virtual time unless the test calls `blockFor`. A test that expects periodic housekeeping to keep up must
  * therefore limit its write rate.
  */
-import type { Clock, Ports, TimerHandle } from '../src/ports.ts';
+import type { Clock, Ports, TimerHandle } from '../src/foundation/ports.ts';
 import { realPorts } from '../src/real_ports.ts';
 
 /**

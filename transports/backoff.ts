@@ -2,7 +2,7 @@
  * Exponential backoff with jitter. Each delay is random in [d/2, d), and d doubles up to a maximum. The
  * jitter keeps nodes that lost the same peer from retrying in lockstep.
  */
-import type { Random } from '../src/ports.ts';
+import type { Random } from '../src/foundation/ports.ts';
 
 export class Backoff {
   readonly #firstMs: number;

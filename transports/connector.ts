@@ -1,7 +1,7 @@
 /** The connector interface: dials and accepts peer connections for the stream transport, over TCP or NATS. */
 
+import type { ByteStream } from '../src/foundation/streams/byte_stream.ts';
 import type { NodeId } from '../src/raft/types.ts';
-import type { ByteStream } from '../src/streams/byte_stream.ts';
 import type { WritableSocket } from '../src/wire/bytes/frame.ts';
 import type { Refusal } from './peer_handshake.ts';
 

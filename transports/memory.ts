@@ -8,8 +8,8 @@
  * - Each link delivers in order, regardless of delay.
  * - Each link's queue is limited in bytes.
  */
-import { KvError } from '../src/errors.ts';
-import type { Random, Timers } from '../src/ports.ts';
+import { KvError } from '../src/foundation/errors.ts';
+import type { Random, Timers } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { joinParts, type Transport, type TransportEvents, type TransportStats } from './transport.ts';
 

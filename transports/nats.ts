@@ -6,12 +6,12 @@
  * the subject, so the NATS server's permissions must allow only A to publish there.
  */
 
-import { KvError } from '../src/errors.ts';
 import { isNatsName, natsAddress, natsNameOf } from '../src/foundation/address.ts';
-import { type Bus, type BusSubscription, disconnectedMessage } from '../src/nats/bus.ts';
-import { BusStreams } from '../src/nats/bus_streams.ts';
-import { subjectsOf } from '../src/nats/subjects.ts';
-import type { Ports } from '../src/ports.ts';
+import { KvError } from '../src/foundation/errors.ts';
+import { type Bus, type BusSubscription, disconnectedMessage } from '../src/foundation/nats/bus.ts';
+import { BusStreams } from '../src/foundation/nats/bus_streams.ts';
+import { subjectsOf } from '../src/foundation/nats/subjects.ts';
+import type { Ports } from '../src/foundation/ports.ts';
 import type { ConnectorEvents, PeerConnector, PeerIdentity, PeerSocket } from './connector.ts';
 
 /**

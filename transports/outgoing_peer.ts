@@ -12,9 +12,9 @@
  * - No attempt starts after `close`.
  */
 
-import { KvError } from '../src/errors.ts';
 import { splitPeerAddress } from '../src/foundation/address.ts';
-import type { TimerHandle } from '../src/ports.ts';
+import { KvError } from '../src/foundation/errors.ts';
+import type { TimerHandle } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { Backoff } from './backoff.ts';
 import { type PeerIdentity, type PeerSocket, stripPlainScheme } from './connector.ts';

@@ -9,9 +9,9 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
-import { type CertificateNames, namesOf } from '../src/certificates/names.ts';
-import { OID } from '../src/certificates/object_ids.ts';
 import { natsNameOf, parseAddress } from '../src/foundation/address.ts';
+import { type CertificateNames, namesOf } from '../src/security/certificates/names.ts';
+import { OID } from '../src/security/certificates/object_ids.ts';
 import type { PeerClaim } from './connector.ts';
 import type { Refusal } from './peer_handshake.ts';
 import { FIRST_PROBE_ID } from './probe.ts';

@@ -8,8 +8,8 @@
  *
  * Both sides send pings, so a side that is busy sending a large frame still receives traffic.
  */
-import { KvError } from '../src/errors.ts';
-import type { Ports, TimerHandle } from '../src/ports.ts';
+import { KvError } from '../src/foundation/errors.ts';
+import type { Ports, TimerHandle } from '../src/foundation/ports.ts';
 import { FrameDecoder, FrameWriter } from '../src/wire/bytes/frame.ts';
 import type { PeerSocket } from './connector.ts';
 import { KIND_DATA, KIND_PING, KIND_PONG, KIND_RENEW, MAX_HANDSHAKE_BYTES } from './peer_handshake.ts';

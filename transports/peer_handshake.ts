@@ -14,7 +14,7 @@
  * The refusal, and the hello up to its version field, never change layout. That lets nodes report a version
  * mismatch to each other.
  */
-import { type ErrorCode, errorCodeOf, errorNumber, KvError } from '../src/errors.ts';
+import { type ErrorCode, errorCodeOf, errorNumber, KvError } from '../src/foundation/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { ByteReader, ByteWriter } from '../src/wire/bytes/varint.ts';
 

@@ -1,5 +1,5 @@
 /** Traffic metrics for one peer, counted since the peer was added. */
-import { exponentialBounds, Histogram } from '../src/observability/metrics/instruments.ts';
+import { exponentialBounds, Histogram } from '../src/foundation/observability/metrics/instruments.ts';
 
 /** Buckets from 0.1 ms to 3.3 s, the same as in etcd. */
 const ROUND_TRIP_BOUNDS = exponentialBounds(0.0001, 2, 16);

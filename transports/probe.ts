@@ -2,8 +2,8 @@
  * Checks that a member is reachable at its advertised address by performing only a handshake. A node probes
  * before it joins, because it would wait for the log forever if it could not connect to the leader.
  */
-import { KvError } from '../src/errors.ts';
-import type { Ports } from '../src/ports.ts';
+import { KvError } from '../src/foundation/errors.ts';
+import type { Ports } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import type { PeerConnector } from './connector.ts';
 import { OutgoingPeer } from './outgoing_peer.ts';

@@ -1,8 +1,8 @@
 /** Resolves a server's listen and advertised addresses from its configuration, and looks up host names. */
 import { lookup } from 'node:dns/promises';
 import { createServer } from 'node:net';
-import type { DoorConfig } from '../src/config.ts';
 import { formatAddress, parseAddress } from '../src/foundation/address.ts';
+import type { DoorConfig } from '../src/foundation/settings/config.ts';
 
 export interface ServerAddresses {
   readonly clientListen: string;

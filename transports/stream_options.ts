@@ -1,6 +1,6 @@
 /** Options of the stream transport, with their defaults and validation. */
-import { type ErrorCode, KvError } from '../src/errors.ts';
-import type { Ports } from '../src/ports.ts';
+import { type ErrorCode, KvError } from '../src/foundation/errors.ts';
+import type { Ports } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { type PeerConnector, stripPlainScheme } from './connector.ts';
 import type { OutgoingPeerSettings } from './outgoing_peer.ts';

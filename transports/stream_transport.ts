@@ -10,7 +10,7 @@
  *   clients cannot lock out peers.
  * - Invalid input closes only the connection it arrived on.
  */
-import { KvError } from '../src/errors.ts';
+import { KvError } from '../src/foundation/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import type { PeerConnector, PeerIdentity, PeerSocket } from './connector.ts';
 import { OutgoingPeer } from './outgoing_peer.ts';

@@ -1,7 +1,7 @@
 /** Connects peers over TCP. */
 import { createServer, connect as netConnect, type Server, type Socket } from 'node:net';
-import { KvError } from '../src/errors.ts';
 import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/foundation/address.ts';
+import { KvError } from '../src/foundation/errors.ts';
 import {
   type ConnectorEvents,
   isPlainEndpoint,

@@ -14,9 +14,9 @@
 import { createServer, isIP, type Server, type Socket } from 'node:net';
 import { connect, TLSSocket } from 'node:tls';
 import { formatAddress, type HostPort } from '../src/foundation/address.ts';
-import type { Ports } from '../src/ports.ts';
-import { TlsAcceptor } from '../src/tls/tls_acceptor.ts';
-import type { TlsCredentials } from '../src/tls/tls_credentials.ts';
+import type { Ports } from '../src/foundation/ports.ts';
+import { TlsAcceptor } from '../src/security/tls/tls_acceptor.ts';
+import type { TlsCredentials } from '../src/security/tls/tls_credentials.ts';
 import type { PeerIdentity, PeerSocket } from './connector.ts';
 import { checkPeerCertificate, type PeerCertificateRules } from './peer_certificate.ts';
 import type { Refusal } from './peer_handshake.ts';

@@ -7,7 +7,7 @@
  * - An unreachable peer costs only rate-limited reconnect attempts.
  * - Oversized frames are rejected before memory is allocated for them.
  */
-import type { ErrorCode } from '../src/errors.ts';
+import type { ErrorCode } from '../src/foundation/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import type { PeerTraffic } from './peer_traffic.ts';
 

@@ -2,7 +2,7 @@
  * Measures a full memtable's overhead per key, beyond key and value bytes: hash index, skiplist, version
  * header and alignment.
  */
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import type { BenchResult } from '../result.ts';
 import { Dataset, KEY_BYTES, KeySet } from './data.ts';

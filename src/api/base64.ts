@@ -1,7 +1,7 @@
 /**
  * Strict base64 decoding for text requests. Accepts the URL-safe alphabet, optional padding and line breaks.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 
 /** No character fits two neighbouring parts, or a long wrong text would take quadratic time. */
 const BASE64 = /^[A-Za-z0-9+/_\r\n-]*={0,2}$/;

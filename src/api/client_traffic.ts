@@ -3,7 +3,7 @@
  *
  * The byte counters of open sockets are read on demand, so counting adds no cost per chunk.
  */
-import type { ByteStream, Listen } from '../streams/byte_stream.ts';
+import type { ByteStream, Listen } from '../foundation/streams/byte_stream.ts';
 
 /** kvorum: the binary protocol; http: etcd and REST; nats: the binary protocol over a NATS server. */
 export type ClientProtocol = 'kvorum' | 'http' | 'nats';

@@ -5,8 +5,8 @@
  * Invariant: the map holds only addresses with open connections.
  */
 
+import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 import { addressLimitKey } from '../service/limits/address_limit_key.ts';
-import type { ByteStream } from '../streams/byte_stream.ts';
 
 export class ConnectionCounts {
   readonly #maxPerAddress: number;

@@ -4,13 +4,13 @@
  */
 
 import { LeaseKeeper } from '../client/locks/lease_keeper.ts';
+import { AcquireAttempt } from '../client/recipes/acquire_attempt.ts';
+import { type QueueEntry, queueOf } from '../client/recipes/lock_queue.ts';
+import type { RecipeStore } from '../client/recipes/recipe_store.ts';
+import { backoffOrThrow, WaitDeadline } from '../client/recipes/retry_backoff.ts';
 import type { KeptLease } from '../client/types/lease_types.ts';
-import { KvError } from '../errors.ts';
-import type { Ports } from '../ports.ts';
-import { AcquireAttempt } from '../recipes/acquire_attempt.ts';
-import { type QueueEntry, queueOf } from '../recipes/lock_queue.ts';
-import type { RecipeStore } from '../recipes/recipe_store.ts';
-import { backoffOrThrow, WaitDeadline } from '../recipes/retry_backoff.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Ports } from '../foundation/ports.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { watchBatches } from './watch_batches.ts';

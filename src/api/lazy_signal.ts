@@ -1,5 +1,5 @@
 /** A lazily created AbortSignal that aborts when a call's client disconnects or the node closes. */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 
 export class LazySignal {
   #controller: AbortController | undefined;

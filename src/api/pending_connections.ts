@@ -5,8 +5,8 @@
  * `TIMEOUT_MS`.
  */
 
-import type { Ports } from '../ports.ts';
-import type { ByteStream } from '../streams/byte_stream.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 import type { ConnectionCounts } from './connection_counts.ts';
 import type { RejectionLog } from './rejection_log.ts';
 

@@ -4,7 +4,7 @@
  *
  * Invariant: each limit logs at most one line per `LOG_INTERVAL_MS`.
  */
-import type { Ports } from '../ports.ts';
+import type { Ports } from '../foundation/ports.ts';
 
 const LOG_INTERVAL_MS = 60_000;
 

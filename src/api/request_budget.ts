@@ -8,7 +8,7 @@
  * - A small request that arrives whole needs no reservation, so uploads cannot keep it out.
  * - Small and large requests have separate budgets, so a caller without a login holds little memory.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 
 /** Enough for a login, and for a range between two keys of the greatest length. */

@@ -7,8 +7,8 @@
  *
  * Connections that send nothing are limited in number and time out (pending_connections.ts).
  */
-import type { ByteStream, Listen } from '../streams/byte_stream.ts';
-import { listenTcp, peek } from '../streams/net_streams.ts';
+import type { ByteStream, Listen } from '../foundation/streams/byte_stream.ts';
+import { listenTcp, peek } from '../foundation/streams/net_streams.ts';
 import { PendingConnections, type PendingOptions } from './pending_connections.ts';
 
 const HEAD_BYTES = 4;

@@ -4,7 +4,7 @@
  * Invariant: the queue is bounded. The watch pauses after `BatchQueue.LIMIT` batches and resumes once they
  * are consumed.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { KvEvent } from '../kv/model/command.ts';
 import type { CallOptions, Service, WatchHandle, WatchSink } from '../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../wire/messages/messages.ts';

@@ -5,7 +5,7 @@
  * Until an upgrade is finished the node drops the fingerprint, and only the result's type shows the reuse.
  */
 import { createHash } from 'node:crypto';
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { Command, CommandResult, FailedResult, WriteId } from '../kv/model/command.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';

@@ -6,8 +6,8 @@
  *
  * Invariant: a fallback changes the objects that are read, never the generation or the restore point.
  */
-import { KvError } from '../errors.ts';
-import type { Ports } from '../ports.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Ports } from '../foundation/ports.ts';
 import type { Entry } from '../raft/types.ts';
 import type { Lineage } from '../wire/messages/lineage.ts';
 import { damagedName, isDamage, snapshotName } from './archive/archive_format.ts';

@@ -9,9 +9,9 @@
  * - `reliableFromMs` and `reliableFromGeneration` never decrease.
  */
 import * as z from 'zod';
-import { KvError, messageOf } from '../errors.ts';
-import type { Logger } from '../observability/logger.ts';
-import type { Ports } from '../ports.ts';
+import { KvError, messageOf } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import type { Ports } from '../foundation/ports.ts';
 import {
   clockStatusOf,
   MAX_CLOCK_OFFSET_MS,

@@ -10,9 +10,10 @@
  * Invariant: both sides are streamed in key order, one page at a time. Only the keys being compared are
  * retained.
  */
+
+import { isContenderKey } from '../client/recipes/lock_queue.ts';
 import type { KeyEntry } from '../client/types/store_types.ts';
-import { isContenderKey } from '../recipes/lock_queue.ts';
-import { compareKeys } from '../record.ts';
+import { compareKeys } from '../foundation/record.ts';
 
 /** A restored TTL ends later than the original by the latency of its write. */
 const EXPIRY_TOLERANCE_MS = 1_000;

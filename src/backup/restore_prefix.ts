@@ -9,8 +9,8 @@
  * - Running an interrupted restore again completes it.
  */
 import type { Store, TxnOperation } from '../client/types/store_types.ts';
-import { KvError } from '../errors.ts';
-import type { Clock } from '../ports.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Clock } from '../foundation/ports.ts';
 import {
   type ChangeKind,
   changesOf,

@@ -2,7 +2,7 @@
  * Verifies an archive by reading every snapshot part, record and log entry, and checks that adjacent segments
  * share one history and that no log is missing.
  */
-import { KvError, messageOf } from '../errors.ts';
+import { KvError, messageOf } from '../foundation/errors.ts';
 import {
   type ArchivedSnapshot,
   type LogSegment,

@@ -1,6 +1,6 @@
 /** `kvorum completion`: generates shell completion scripts from the command definitions. */
 import type { Command } from 'commander';
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 
 /** A node of the command tree, identified by its subcommand path. */
 interface CommandNode {

@@ -1,6 +1,6 @@
 /** Checks whether a local address is available for listening. */
 import { createServer } from 'node:net';
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 
 export async function isFree(address: string): Promise<boolean> {
   return mustBeFree(address).then(

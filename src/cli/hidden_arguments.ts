@@ -4,7 +4,11 @@
  * On Linux and macOS, setting the process title overwrites the arguments. They stay visible until the program
  * has loaded, so a file, the environment or the prompt is safer.
  */
-import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from '../settings/hidden_credentials.ts';
+import {
+  addressesWithoutCredentials,
+  HIDDEN,
+  withoutCredentials,
+} from '../foundation/settings/hidden_credentials.ts';
 
 /** Maps each sensitive option to the function that redacts its value. */
 const REDACTORS: Readonly<Record<string, (value: string) => string>> = {

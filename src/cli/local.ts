@@ -10,7 +10,7 @@ import { join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { connectAdmin } from '../client/cluster/admin.ts';
 import { resolveTransport } from '../connect.ts';
-import { isError, KvError } from '../errors.ts';
+import { isError, KvError } from '../foundation/errors.ts';
 import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../real_ports.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';

@@ -5,7 +5,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { withFreePort } from '../../transports/server_addresses.ts';
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import { isFree } from './free_address.ts';
 import { note } from './terminal/output.ts';
 

@@ -1,7 +1,7 @@
 /** Builds the `kvorum` program with its global options, runs it, and reports its errors. */
 import { Command } from 'commander';
+import { HIDDEN, withoutCredentials } from '../foundation/settings/hidden_credentials.ts';
 import { VERSION } from '../foundation/version.ts';
-import { HIDDEN, withoutCredentials } from '../settings/hidden_credentials.ts';
 import { hideSecrets } from './hidden_arguments.ts';
 import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';
 

@@ -9,11 +9,11 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Command, Option } from 'commander';
-import { type Config, isAddress } from '../config.ts';
-import { KvError, messageOf } from '../errors.ts';
 import { isPeerAddress } from '../foundation/address.ts';
+import { KvError, messageOf } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import { type Config, isAddress } from '../foundation/settings/config.ts';
 import { decodeTextFile } from '../foundation/text_file.ts';
-import type { Logger } from '../observability/logger.ts';
 import type { Member } from '../raft/types.ts';
 import type { Server, ServerOptions } from '../server.ts';
 import {
@@ -110,7 +110,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   // Imported lazily, so that client commands do not pay for loading the server.
   const [{ startServer }, { pinoLogger }, { allowHeapGrowth }] = await Promise.all([
     import('../server.ts'),
-    import('../observability/pino_logger.ts'),
+    import('../foundation/observability/pino_logger.ts'),
     import('./heap_growth.ts'),
   ]);
   allowHeapGrowth();
@@ -166,7 +166,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
 
 /** A folder of 0.2.0 has no list until something is revoked, so the node starts all the same. */
 async function warnOfMissingRevocationList({ tls, peerTls }: Config, logger: Logger): Promise<void> {
-  const { defaultCrlFile } = await import('../tls/tls_files.ts');
+  const { defaultCrlFile } = await import('../security/tls/tls_files.ts');
   const lists = [tls, peerTls].map((one) => one.crlFile ?? defaultCrlFile({ caFile: one.trustedCaFile }));
   for (const list of new Set(lists))
     if (list !== undefined && !existsSync(list))

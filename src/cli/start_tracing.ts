@@ -6,9 +6,9 @@
  */
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { messageOf } from '../errors.ts';
-import { type OpenTelemetry, otelTracer } from '../observability/tracing/otel_tracer.ts';
-import type { Tracer } from '../observability/tracing/tracer.ts';
+import { messageOf } from '../foundation/errors.ts';
+import { type OpenTelemetry, otelTracer } from '../foundation/observability/tracing/otel_tracer.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import { realPorts } from '../real_ports.ts';
 
 const SDK = '@opentelemetry/sdk-node';

@@ -1,5 +1,5 @@
 /** Compares this machine's clock with the store clock, for commands that name a time or restore a TTL. */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import {
   clockStatusOf,
   MAX_CLOCK_OFFSET_MS,

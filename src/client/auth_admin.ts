@@ -1,5 +1,5 @@
 /** The public API for users, roles and permissions, shared by the embedded store and the cluster client. */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { PermissionKind } from '../kv/model/auth_types.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import {

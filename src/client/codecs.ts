@@ -3,7 +3,7 @@
  *
  * Invariant: in a store, every codec fails with a KvError, and a decoding error names the key.
  */
-import { KvError, messageOf } from '../errors.ts';
+import { KvError, messageOf } from '../foundation/errors.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import type { EntryCodec } from './requests/operations.ts';
 import type { Codec } from './types/store_types.ts';

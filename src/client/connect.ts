@@ -1,8 +1,8 @@
 /** Opens a `Store` that is backed by a remote cluster. */
-import type { NatsOptions } from '../nats/nats_options.ts';
-import type { Tracer } from '../observability/tracing/tracer.ts';
-import type { Ports } from '../ports.ts';
-import type { TlsOptions } from '../tls/tls_options.ts';
+import type { NatsOptions } from '../foundation/nats/nats_options.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { ClusterClient, type ClusterClientOptions, DEFAULT_TIMEOUT_MS } from './cluster/cluster_client.ts';
 import { TcpChannel } from './cluster/tcp_channel.ts';
 import { createStore } from './store.ts';

@@ -4,7 +4,7 @@
  * Invariant: increments that arrive while one is in flight for the same key wait, and those of one group are
  * batched into one transaction. Callers that share a `Counters` therefore never conflict.
  */
-import { invalidArgument } from '../errors.ts';
+import { invalidArgument } from '../foundation/errors.ts';
 import type { Key, KeyEntry, Store } from './types/store_types.ts';
 
 /** The store methods that counters use. */

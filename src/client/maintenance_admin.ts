@@ -1,5 +1,5 @@
 /** The public maintenance API, shared by the embedded store and the cluster client. */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { storedPrefixOf } from './requests/key_range.ts';
 import { checkRevision } from './requests/operations.ts';

@@ -7,9 +7,9 @@
  * - A `sequential` read never returns state older than this store has already seen.
  */
 
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { StoredRecord } from '../foundation/record.ts';
 import type { CommandResult, Operation } from '../kv/model/command.ts';
-import type { StoredRecord } from '../record.ts';
 import { encodePut } from '../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';

@@ -1,8 +1,8 @@
 /** The state that a store shares with its views for other codecs: channel, limits and last seen revision. */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { MaybePromise } from '../foundation/record.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
-import type { Ports } from '../ports.ts';
-import type { MaybePromise } from '../record.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
 import { encodeCommand, estimateCommandBytes, writeCommand } from '../wire/commands/command_codec.ts';
 import type { Counters } from './increment.ts';

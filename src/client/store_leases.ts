@@ -1,10 +1,10 @@
 /** The public lease API, shared by the embedded store and the cluster client. */
 
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { MaybePromise } from '../foundation/record.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
-import type { Ports } from '../ports.ts';
-import type { MaybePromise } from '../record.ts';
 import { checkLeaseId } from '../wire/commands/lease_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';

@@ -8,9 +8,9 @@
  * - A watch ends normally when its signal aborts or the store closes. Any other end throws.
  */
 
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
+import { keyAfter, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
 import type { KvEvent } from '../kv/model/command.ts';
-import { keyAfter, type MaybePromise, type StoredRecord } from '../record.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
 import { PageItems } from './page_items.ts';
 import { keysOf } from './requests/key_range.ts';

@@ -6,11 +6,11 @@
  * - Spans never contain values, and contain keys only if the tracer opts in.
  * - Each span ends exactly once, whatever the call's outcome.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Attributes, Span, Tracer } from '../foundation/observability/tracing/tracer.ts';
+import type { MaybePromise } from '../foundation/record.ts';
 import type { Command } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
-import type { Attributes, Span, Tracer } from '../observability/tracing/tracer.ts';
-import type { MaybePromise } from '../record.ts';
 import { decodeCommand } from '../wire/commands/command_codec.ts';
 import type { Channel, ChannelOptions } from './types/channel.ts';
 

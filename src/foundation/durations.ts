@@ -1,5 +1,5 @@
 /** Parses and formats durations such as `5s`, `1.5h` and `500ms`. A bare number means milliseconds. */
-import { KvError } from '../errors.ts';
+import { KvError } from './errors.ts';
 
 const UNITS = { ms: 1, s: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 } as const;
 const DURATION = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/i;

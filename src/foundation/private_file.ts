@@ -7,7 +7,7 @@
  * on Windows, which has no such modes.
  */
 import { statSync } from 'node:fs';
-import { KvError } from '../errors.ts';
+import { KvError } from './errors.ts';
 
 const OTHERS_ACCESS = 0o006;
 const GROUP_WRITE = 0o020;

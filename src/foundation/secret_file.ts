@@ -1,6 +1,6 @@
 /** Reads a password or token from a file, stripping any byte order mark and one trailing newline. */
 import { readFileSync, statSync } from 'node:fs';
-import { KvError } from '../errors.ts';
+import { KvError } from './errors.ts';
 import { decodeTextFile } from './text_file.ts';
 
 /** A pipe can be read only once per process, but callers read their file again for each login. */

@@ -4,7 +4,7 @@
  *
  * Invariant: once the pieces have taken `SHARE_MS`, further ones wait for a later turn, in order.
  */
-import type { Ports } from '../ports.ts';
+import type { Ports } from './ports.ts';
 
 const SHARE_MS = 10;
 

@@ -7,7 +7,7 @@
  * revision and subRevision of the write that set the expiry. A write that changes or removes the expiry
  * tombstones the row.
  */
-import type { KeyRange } from '../record.ts';
+import type { KeyRange } from '../foundation/record.ts';
 import { SPACE_SYSTEM } from './model/keyspace.ts';
 
 const ROW_TAG = 0x74;

@@ -8,8 +8,8 @@
  * - Records in results and events are copies.
  */
 
-import { isCorruptionError } from '../errors.ts';
-import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../record.ts';
+import { isCorruptionError } from '../foundation/errors.ts';
+import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';

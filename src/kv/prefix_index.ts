@@ -5,7 +5,7 @@
  * - Entries are unique and sorted by prefix.
  * - An entry's parent is the entry with the longest proper prefix of its own prefix.
  */
-import { compareKeys } from '../record.ts';
+import { compareKeys } from '../foundation/record.ts';
 
 export interface PrefixEntry<T> {
   readonly prefix: Uint8Array;

@@ -10,7 +10,7 @@
  * - Records in results and events are copies.
  */
 
-import { copyRecord, copyWithoutValue, liveRecord } from '../record.ts';
+import { copyRecord, copyWithoutValue, liveRecord } from '../foundation/record.ts';
 import type { KvEngine, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';

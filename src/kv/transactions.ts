@@ -7,7 +7,7 @@
  * - A command's writes get subRevisions in execution order, including those in nested transactions.
  */
 
-import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
+import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
 import type { LeaseTable } from './lease_table.ts';

@@ -5,7 +5,7 @@
  * on local state such as watchers or caches.
  */
 
-import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
+import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type {
   DeleteOp,

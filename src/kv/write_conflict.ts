@@ -10,7 +10,7 @@
  * and a put inside an open-ended delete range.
  */
 
-import { compareKeys, keyAfter } from '../record.ts';
+import { compareKeys, keyAfter } from '../foundation/record.ts';
 import type { Operation, TxnBody } from './model/command.ts';
 import { equalKeys, hashKey } from './model/key_order.ts';
 

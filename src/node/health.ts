@@ -1,6 +1,6 @@
 /** Tracks a node's health, including whether its disk accepts writes, and builds its status. */
-import type { KvError } from '../errors.ts';
-import type { Logger } from '../observability/logger.ts';
+import type { KvError } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
 import { isLearnerOrJoining } from '../raft/configuration.ts';
 import type { RaftCore } from '../raft/types.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';

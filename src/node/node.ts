@@ -5,8 +5,8 @@
  * locks. After a disk or apply failure, the node rejects all calls and notifies `onEnd`.
  */
 
-import { isCorruptionError, KvError } from '../errors.ts';
-import type { TimerHandle } from '../ports.ts';
+import { isCorruptionError, KvError } from '../foundation/errors.ts';
+import type { TimerHandle } from '../foundation/ports.ts';
 import { hasNoPeers, removedMembers } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';
 import { PEER_STATUS } from '../wire/peer_codec.ts';

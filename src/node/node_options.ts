@@ -1,10 +1,10 @@
 /** Options for starting a node. */
 import type { Transport } from '../../transports/transport.ts';
-import type { Config } from '../config.ts';
-import type { KvError } from '../errors.ts';
-import type { Logger } from '../observability/logger.ts';
-import type { Tracer } from '../observability/tracing/tracer.ts';
-import type { Ports, Timers } from '../ports.ts';
+import type { KvError } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import type { Ports, Timers } from '../foundation/ports.ts';
+import type { Config } from '../foundation/settings/config.ts';
 import type { JwtTokens } from '../security/jwt/jwt_port.ts';
 import type { Passwords } from '../security/passwords.ts';
 import type { Disk } from '../storage/disk/disk.ts';

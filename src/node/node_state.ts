@@ -5,7 +5,7 @@
  *     state := version:u8(1) configuration:byteString kvState:byteString
  */
 
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { KvState } from '../kv/state_machine.ts';
 import { decodeConfiguration, encodeConfiguration } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';

@@ -1,11 +1,11 @@
 /** Dispatches incoming peer frames by type, and exchanges introductions (a node's address) with peers. */
 import type { Transport } from '../../transports/transport.ts';
-import { KvError } from '../errors.ts';
 import { isPeerAddress } from '../foundation/address.ts';
-import { BoundedWarnings } from '../observability/bounded_warnings.ts';
-import type { Logger } from '../observability/logger.ts';
-import type { Tracer } from '../observability/tracing/tracer.ts';
-import type { Ports } from '../ports.ts';
+import { KvError } from '../foundation/errors.ts';
+import { BoundedWarnings } from '../foundation/observability/bounded_warnings.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import type { Ports } from '../foundation/ports.ts';
 import { wasRemoved } from '../raft/configuration.ts';
 import {
   decodeIntroduction,

@@ -5,7 +5,7 @@
  * server, and other members serve in the meantime. An embedded store stays failed until the application
  * reopens it.
  */
-import { ERROR_CODES, isError, KvError } from '../errors.ts';
+import { ERROR_CODES, isError, KvError } from '../foundation/errors.ts';
 import { DiskError } from '../storage/disk/disk.ts';
 
 /** Creates the error for one caller. `maybeApplied` is true if its write may have taken effect. */

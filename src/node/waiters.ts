@@ -9,7 +9,7 @@
  * - There are at most `MAX_WAITERS`, because a client could wait for distant revisions with long deadlines
  *   and then disconnect.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import { STOPPING, type StopReason } from './stop_reason.ts';
 
 const MAX_WAITERS = 65_536;

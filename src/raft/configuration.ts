@@ -16,7 +16,7 @@
  *
  * Equal configurations therefore have equal bytes. A valid but non-canonical encoding is rejected.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { Configuration, Member, NodeId } from './types.ts';
 
 /** The maximum size of an encoded configuration. */

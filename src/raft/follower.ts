@@ -9,7 +9,7 @@
  * - Nothing is appended or committed during a snapshot install, so the install cannot discard newly
  *   acknowledged entries.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import { decodeConfiguration } from './configuration.ts';
 import { campaign, isPromotable } from './election.ts';
 import type { RaftState } from './state/state.ts';

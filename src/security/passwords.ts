@@ -12,7 +12,7 @@
  * - No message contains a password.
  */
 import { scrypt, scryptSync, timingSafeEqual } from 'node:crypto';
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 
 const VERSION = 1;
 const HEADER_BYTES = 4;

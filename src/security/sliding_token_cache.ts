@@ -6,7 +6,7 @@
  * - A token is cached only after its signature was verified with the current secret.
  * - Only the `MAX_TOKENS` most recently used tokens are cached.
  */
-import type { Identity } from './identity.ts';
+import type { Identity } from '../service/identity.ts';
 import { readToken } from './tokens.ts';
 
 const MAX_TOKENS = 10_000;

@@ -13,7 +13,7 @@
  * The service must still check that the user's generation is current.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto';
-import type { Identity } from './identity.ts';
+import type { Identity } from '../service/identity.ts';
 
 const VERSION = 1;
 const NUMBER_BYTES = 6;

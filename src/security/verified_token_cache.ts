@@ -7,8 +7,8 @@
  * - Rejected tokens are not cached.
  * - The cache is bounded by token count and total length. The oldest entries are evicted first.
  */
-import { KvError } from '../errors.ts';
-import type { MaybePromise } from '../record.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { MaybePromise } from '../foundation/record.ts';
 
 const MAX_TOKENS = 10_000;
 const MAX_CHARACTERS = 32 * 1024 * 1024;

@@ -7,7 +7,7 @@
  *
  * Invariant: recording a call costs one logarithm and an increment, and memory use is constant.
  */
-import type { Clock } from '../ports.ts';
+import type { Clock } from '../foundation/ports.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 import type { Middleware, ServiceCall } from './pipeline.ts';
 import type { Service, WatchSink } from './service.ts';

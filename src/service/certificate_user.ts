@@ -1,7 +1,7 @@
 /** Authenticates a call that has neither token nor password as the user named in the client certificate. */
-import { KvError } from '../errors.ts';
-import { type Identity, UNKNOWN_USER_GENERATION } from '../security/identity.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { Caller } from './caller.ts';
+import { type Identity, UNKNOWN_USER_GENERATION } from './identity.ts';
 import type { Service } from './service.ts';
 
 /**

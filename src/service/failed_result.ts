@@ -1,5 +1,5 @@
 /** Turns a command that the state machine rejected into an exception. */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { CommandResult, FailedResult } from '../kv/model/command.ts';
 
 export function throwIfFailed(result: CommandResult): Exclude<CommandResult, FailedResult> {

@@ -11,12 +11,12 @@
  * - A call rejected by middleware does not reach the service.
  * - Without middleware, the service is returned unwrapped and has no overhead.
  */
-import { asError } from '../errors.ts';
+import { asError } from '../foundation/errors.ts';
+import type { Span } from '../foundation/observability/tracing/tracer.ts';
+import type { Clock } from '../foundation/ports.ts';
 import type { Command } from '../kv/model/command.ts';
-import type { Span } from '../observability/tracing/tracer.ts';
-import type { Clock } from '../ports.ts';
-import type { Identity } from '../security/identity.ts';
 import type { Caller } from './caller.ts';
+import type { Identity } from './identity.ts';
 import type { RequestContext } from './request_context.ts';
 import type { CallOptions, Service } from './service.ts';
 import type { WriteStages } from './write_stages.ts';

@@ -2,7 +2,7 @@
  * Per-request metadata: the request id and trace context. Allocated only for requests that have at least one
  * of them.
  */
-import type { Span, TraceContext } from '../observability/tracing/tracer.ts';
+import type { Span, TraceContext } from '../foundation/observability/tracing/tracer.ts';
 
 export interface RequestContext {
   /** Appears in log lines about the request and in the `x-request-id` response header. */

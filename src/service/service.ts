@@ -5,12 +5,12 @@
  * Every call may fail with a KvError. Promises settle within `timeoutMs`, which defaults to the node's
  * `requestTimeoutMs`.
  */
+
+import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import type { Alarm, AlarmCommand } from '../kv/model/maintenance_command.ts';
 import type { QuotaLimits } from '../kv/model/quota_command.ts';
 import type { QuotaState } from '../kv/quotas.ts';
-import type { MaybePromise, StoredRecord } from '../record.ts';
-import type { Identity } from '../security/identity.ts';
 import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../wire/messages/auth_messages.ts';
 import type {
@@ -45,6 +45,7 @@ import type {
   WatchRequest,
 } from '../wire/messages/messages.ts';
 import type { Caller } from './caller.ts';
+import type { Identity } from './identity.ts';
 import type { RequestContext } from './request_context.ts';
 import type { WriteStages } from './write_stages.ts';
 

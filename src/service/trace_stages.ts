@@ -2,7 +2,7 @@
  * Records the stages of a write as child spans of its call. The local log append and replication overlap in
  * time.
  */
-import type { Attributes, Span, Tracer } from '../observability/tracing/tracer.ts';
+import type { Attributes, Span, Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { WriteStages } from './write_stages.ts';
 
 /** Omits stages that the write never reached. An unfinished stage ends at `endMs`. */

@@ -5,7 +5,7 @@
  * These clients do not acknowledge responses, so the node keeps a session's newest `RETAINED_RESULTS`
  * results. A retry of an older write is rejected, never applied twice.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { WriteId } from '../kv/model/command.ts';
 
 const RETAINED_RESULTS = 1_000;

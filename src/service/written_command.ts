@@ -1,5 +1,5 @@
 /** The command of a `write` call, for middleware. */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { Command } from '../kv/model/command.ts';
 import { maxCommandItems } from '../wire/bytes/request_size.ts';
 import { decodeCommand } from '../wire/commands/command_codec.ts';

@@ -4,27 +4,27 @@
  * The result depends only on the input and the order of the checkers. A run counts as correct if it passes
  * these checks and violates no invariant.
  */
-import { isError } from '../errors.ts';
-import { ClockBounds, type ClockSetting } from '../history/events/clock_bounds.ts';
-import { EventHistory } from '../history/events/event_history.ts';
-import type { Violation } from '../history/events/observations.ts';
-import { checkCompactions } from '../history/guarantees/compaction_check.ts';
-import { checkContention } from '../history/guarantees/contention_check.ts';
+import { isError } from '../foundation/errors.ts';
+import { ClockBounds, type ClockSetting } from './history/events/clock_bounds.ts';
+import { EventHistory } from './history/events/event_history.ts';
+import type { Violation } from './history/events/observations.ts';
+import { checkCompactions } from './history/guarantees/compaction_check.ts';
+import { checkContention } from './history/guarantees/contention_check.ts';
 import {
   checkStoreTime,
   checkTtlPeriods,
   type Disturbance,
   keyTtlPeriods,
-} from '../history/guarantees/lease_check.ts';
-import { LeaseHistory } from '../history/guarantees/lease_history.ts';
-import { checkMaintenance, timesWithoutExpiry } from '../history/guarantees/maintenance_check.ts';
-import { checkNested } from '../history/guarantees/nested_check.ts';
-import { checkPermissions } from '../history/guarantees/permission_check.ts';
-import { checkReadLevels } from '../history/guarantees/read_level_check.ts';
-import { checkRevisions } from '../history/guarantees/revision_check.ts';
-import { checkSessions } from '../history/guarantees/session_check.ts';
-import { checkWatches } from '../history/guarantees/watch_check.ts';
-import { checkHistory } from '../history/linearizability.ts';
+} from './history/guarantees/lease_check.ts';
+import { LeaseHistory } from './history/guarantees/lease_history.ts';
+import { checkMaintenance, timesWithoutExpiry } from './history/guarantees/maintenance_check.ts';
+import { checkNested } from './history/guarantees/nested_check.ts';
+import { checkPermissions } from './history/guarantees/permission_check.ts';
+import { checkReadLevels } from './history/guarantees/read_level_check.ts';
+import { checkRevisions } from './history/guarantees/revision_check.ts';
+import { checkSessions } from './history/guarantees/session_check.ts';
+import { checkWatches } from './history/guarantees/watch_check.ts';
+import { checkHistory } from './history/linearizability.ts';
 import { registerEvents } from './load/history_export.ts';
 import type { Recorder } from './load/recorder.ts';
 

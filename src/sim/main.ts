@@ -8,7 +8,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { KvError, messageOf } from '../errors.ts';
+import { KvError, messageOf } from '../foundation/errors.ts';
 import { writeFailureFiles } from './failure_files.ts';
 import {
   FAULT_KINDS,

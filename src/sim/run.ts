@@ -8,9 +8,8 @@
  * - A run leaves no state behind in the process.
  */
 
-import type { ConfigInput } from '../config.ts';
-import { asError, isError } from '../errors.ts';
-import type { Violation } from '../history/events/observations.ts';
+import { asError, isError } from '../foundation/errors.ts';
+import type { ConfigInput } from '../foundation/settings/config.ts';
 import { SimulationError } from './core/scheduler.ts';
 import { SeededRandom } from './core/seeded_random.ts';
 import { SIM_EPOCH_MS } from './core/sim_process.ts';
@@ -20,6 +19,7 @@ import { Disturbances } from './faults/disturbances.ts';
 import { drawFaultPlan } from './faults/draw_fault_plan.ts';
 import type { FaultKind, FaultPlan } from './faults/fault_plan.ts';
 import { Hazards } from './faults/hazards.ts';
+import type { Violation } from './history/events/observations.ts';
 import { InvariantViolated } from './invariants/checks.ts';
 import { compareHashes } from './invariants/cluster_hash.ts';
 import { judge } from './judge.ts';

@@ -1,5 +1,5 @@
 /** Draws the settings of a run from its seed: mostly typical values, occasionally extreme ones. */
-import type { ConfigInput } from '../config.ts';
+import type { ConfigInput } from '../foundation/settings/config.ts';
 import type { SeededRandom } from './core/seeded_random.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import type { BrokerLimits } from './machines/message_broker.ts';

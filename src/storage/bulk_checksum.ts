@@ -2,8 +2,9 @@
  * Computes the CRC-32 of long byte arrays by folding a copy in WebAssembly memory. On x64 that takes half the
  * time of Node's zlib. Each thread creates the memory on first use.
  */
-import { KvError } from '../errors.ts';
+
 import { copyBytes } from '../foundation/copy_bytes.ts';
+import { KvError } from '../foundation/errors.ts';
 import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from './block_checksum.ts';
 import { crc32 } from './crc32.ts';
 import { createWasmMemory, instantiateWasm, WASM_PAGE_BYTES } from './wasm_module.ts';

@@ -2,7 +2,7 @@
  * Merges pages from several sources, which are listed newest first. A record can briefly exist in both a
  * flushing memtable and the tree. For such duplicates, the first source wins.
  */
-import { compareKeys, compareRecords, type StoredRecord } from '../record.ts';
+import { compareKeys, compareRecords, type StoredRecord } from '../foundation/record.ts';
 
 /** A position in a list of records that is sorted in merge order. */
 export interface PageCursor {

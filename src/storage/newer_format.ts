@@ -5,7 +5,7 @@
  * A newer file and the files next to it are never modified, so the release that wrote them can still read
  * them.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 
 export interface FormatVersion {
   readonly found: number;

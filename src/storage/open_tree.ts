@@ -4,8 +4,8 @@
  * thread with any other disk.
  */
 
-import type { StorageConfig } from '../config.ts';
-import type { Ports } from '../ports.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { StorageConfig } from '../foundation/settings/config.ts';
 import type { Disk } from './disk/disk.ts';
 import { NodeDisk } from './disk/node_disk.ts';
 import { automaticCache, processMemory } from './process_memory.ts';

@@ -4,7 +4,7 @@
  * Invariant: a slice lasts at most about `SLICE_MS` and at most `MAX_CHECKS` calls to `isExpired`. The second
  * limit is for virtual clocks, which do not advance during a turn.
  */
-import type { Ports } from '../ports.ts';
+import type { Ports } from '../foundation/ports.ts';
 
 const SLICE_MS = 1.5;
 const MAX_CHECKS = 64;

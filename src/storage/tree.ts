@@ -8,7 +8,7 @@
  * - Compaction at revision R may drop a version only if a newer one at or below R exists, or if it is a
  *   tombstone at or below R with no older version left.
  */
-import type { Histogram } from '../observability/metrics/instruments.ts';
+import type { Histogram } from '../foundation/observability/metrics/instruments.ts';
 import type {
   AppliedState,
   KeyRange,
@@ -17,7 +17,7 @@ import type {
   ScanRequest,
   StoredRecord,
   VersionsRequest,
-} from '../record.ts';
+} from '../foundation/record.ts';
 import type { MemoryTail } from './memtable/touch_pages.ts';
 import type { WasmMemory } from './wasm_module.ts';
 

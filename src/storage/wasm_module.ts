@@ -10,7 +10,7 @@ import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { instantiateSync } from '@assemblyscript/loader';
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import { code } from './wasm_code.js';
 
 /** The parts of the WebAssembly interface used here; @types/node 20 does not declare it. */

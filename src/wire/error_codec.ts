@@ -6,7 +6,7 @@
  *
  * Detail values are JSON-encoded, so numbers and booleans keep their types.
  */
-import { errorCodeOf, errorNumber, KvError, messageOf } from '../errors.ts';
+import { errorCodeOf, errorNumber, KvError, messageOf } from '../foundation/errors.ts';
 import { type ByteReader, type ByteWriter, malformed } from './bytes/varint.ts';
 
 const FLAG_RETRYABLE = 1;

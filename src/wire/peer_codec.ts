@@ -16,7 +16,7 @@
  * - `PEER_LEASE_RENEW`: count*lease:u64. The response is count*ttlMs:varint, with 0 for an unknown lease.
  * - All other bodies are UTF-8 JSON, since they are not on hot paths.
  */
-import type { KvError } from '../errors.ts';
+import type { KvError } from '../foundation/errors.ts';
 import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
 import { decodeError, encodeError } from './error_codec.ts';
 

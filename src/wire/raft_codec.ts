@@ -31,7 +31,7 @@
  * - Decoding throws only KvError PROTOCOL or UNSUPPORTED_VERSION, and allocates memory in proportion to the
  *   payload size.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import {
   type AppendRequest,
   type Configuration,

@@ -13,7 +13,7 @@
  * - Sessions are sorted by ID and results by sequence, so equal states have equal bytes.
  * - Decoding rejects states that the state machine cannot produce.
  */
-import { KvError } from '../errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { CommandResult } from '../kv/model/command.ts';
 import { MAX_SESSION_RESULTS } from '../kv/model/limits.ts';
 import type { SessionState } from '../kv/sessions.ts';

@@ -4,8 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { ClientTraffic } from '../../src/api/client_traffic.ts';
-import type { ByteStream, ListenEvents } from '../../src/streams/byte_stream.ts';
-import { StreamEvents } from '../../src/streams/stream_events.ts';
+import type { ByteStream, ListenEvents } from '../../src/foundation/streams/byte_stream.ts';
+import { StreamEvents } from '../../src/foundation/streams/stream_events.ts';
 import { test } from '../suite.ts';
 
 class CountingStream extends StreamEvents implements ByteStream {

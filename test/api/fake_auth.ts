@@ -1,7 +1,7 @@
 /** A fake `AuthService` with plain-text passwords and tokens that contain the user name. */
 
-import { KvError } from '../../src/errors.ts';
-import type { Identity } from '../../src/security/identity.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { Identity } from '../../src/service/identity.ts';
 import type { AuthService, LoginResult } from '../../src/service/service.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../src/wire/messages/auth_messages.ts';
 

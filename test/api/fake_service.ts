@@ -4,13 +4,13 @@
  * cluster.
  */
 
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { MaybePromise, StoredRecord } from '../../src/foundation/record.ts';
 import type { Command, CommandResult, KvEvent, Operation, WriteId } from '../../src/kv/model/command.ts';
 import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import { RangeCollector } from '../../src/kv/ranges/range_collector.ts';
 import { scansReverse } from '../../src/kv/ranges/range_selection.ts';
 import { readRangePage } from '../../src/node/calls/reads/range_page.ts';
-import type { MaybePromise, StoredRecord } from '../../src/record.ts';
 import type {
   CallOptions,
   LeaseService,

@@ -4,8 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
-import type { Identity } from '../../src/security/identity.ts';
 import { type Server, startServer } from '../../src/server.ts';
+import type { Identity } from '../../src/service/identity.ts';
 import { base64 } from '../bytes.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf } from '../outcomes.ts';

@@ -2,8 +2,8 @@
 import { connect, type Socket } from 'node:net';
 import * as assert from 'uvu/assert';
 import { startTcpDoor, type TcpDoor, type TcpDoorOptions } from '../../src/api/tcp/door.ts';
-import { type ConfigInput, parseConfig } from '../../src/config.ts';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readWelcome, writeGet, writeHello, writeWatch } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';

@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import { type ConnectionBudget, ResponseBudget } from '../../src/api/response_budget.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { ResponseReservation } from '../../src/service/service.ts';
 import { test } from '../suite.ts';
 import { settled, TestTime } from '../test_time.ts';

@@ -14,7 +14,7 @@ import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { ResponseBudget } from '../../src/api/response_budget.ts';
 import { startTcpDoor } from '../../src/api/tcp/door.ts';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { RangeReads } from '../../src/node/calls/reads/range_reads.ts';
 import { readRangeResponse, writeRange, writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';

@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { startTcpDoor } from '../../src/api/tcp/door.ts';
-import { parseConfig } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readGetResponse, writeGet, writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';

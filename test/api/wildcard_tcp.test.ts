@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { startServer } from '../../src/server.ts';
 import { test } from '../suite.ts';

@@ -1,9 +1,9 @@
 /** A withdrawn signing key ends its tokens in caches, on connections and in watches. */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
-import type { ConfigInput } from '../../src/config.ts';
 import { connect } from '../../src/connect.ts';
-import { INTERNAL_IDENTITY } from '../../src/security/identity.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { base64 } from '../bytes.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf } from '../outcomes.ts';

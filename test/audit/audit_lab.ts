@@ -1,7 +1,8 @@
 /** Test fixture: an audit log on an in-memory disk with a manual clock. */
-import { AuditLog, type AuditLogOptions } from '../../src/audit/audit_log.ts';
-import { parseConfig } from '../../src/config.ts';
-import type { AuditSettings } from '../../src/settings/audit_settings.ts';
+
+import type { AuditSettings } from '../../src/foundation/settings/audit_settings.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { AuditLog, type AuditLogOptions } from '../../src/security/audit/audit_log.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { SteppedPorts } from '../storage/stepped_ports.ts';

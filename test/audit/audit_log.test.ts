@@ -4,8 +4,8 @@
  */
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import { HeadSigner, HeadVerifier } from '../../src/audit/head_keys.ts';
-import { verifyLog } from '../../src/audit/verify_log.ts';
+import { HeadSigner, HeadVerifier } from '../../src/security/audit/head_keys.ts';
+import { verifyLog } from '../../src/security/audit/verify_log.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { AuditLab, FOLDER } from './audit_lab.ts';

@@ -3,15 +3,15 @@
  * password or token.
  */
 import * as assert from 'uvu/assert';
-import { AuditMiddleware, type RecordSink } from '../../src/audit/audit_middleware.ts';
-import { bytesToAuditText, toAuditText } from '../../src/audit/audit_text.ts';
-import { withRecordedWatches } from '../../src/audit/recorded_watches.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { Command, Compare, Operation, PutOp } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
-import type { Identity } from '../../src/security/identity.ts';
+import { AuditMiddleware, type RecordSink } from '../../src/security/audit/audit_middleware.ts';
+import { bytesToAuditText, toAuditText } from '../../src/security/audit/audit_text.ts';
+import { withRecordedWatches } from '../../src/security/audit/recorded_watches.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { certificateUser } from '../../src/service/certificate_user.ts';
+import type { Identity } from '../../src/service/identity.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import type { Service } from '../../src/service/service.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';

@@ -2,8 +2,8 @@
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { AuditLog } from '../../src/audit/audit_log.ts';
-import { verifyLog } from '../../src/audit/verify_log.ts';
+import { AuditLog } from '../../src/security/audit/audit_log.ts';
+import { verifyLog } from '../../src/security/audit/verify_log.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf } from '../outcomes.ts';

@@ -14,7 +14,7 @@ import type { MessageType } from '../../src/api/grpc/protobuf/message_type.ts';
 import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
-import { subjectsOf } from '../../src/nats/subjects.ts';
+import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { type EtcdTransport, grpcTransport, jsonTransport } from '../api/conformance/etcd_transport.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';

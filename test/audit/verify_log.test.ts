@@ -4,10 +4,16 @@
  */
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import { type ChainedRecord, chainedLine, FIRST_HASH, headText, parseRecord } from '../../src/audit/chain.ts';
-import { HeadSigner, HeadVerifier } from '../../src/audit/head_keys.ts';
-import { readHead } from '../../src/audit/log_files.ts';
-import { verifyLog } from '../../src/audit/verify_log.ts';
+import {
+  type ChainedRecord,
+  chainedLine,
+  FIRST_HASH,
+  headText,
+  parseRecord,
+} from '../../src/security/audit/chain.ts';
+import { HeadSigner, HeadVerifier } from '../../src/security/audit/head_keys.ts';
+import { readHead } from '../../src/security/audit/log_files.ts';
+import { verifyLog } from '../../src/security/audit/verify_log.ts';
 import { firstSeed } from '../budget.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';

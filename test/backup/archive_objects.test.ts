@@ -15,7 +15,7 @@ import {
 import { encryptionKeyOf, readEncryptionKey } from '../../src/backup/archive/encryption_key.ts';
 import { KIND_LOG, KIND_PART, openObject, sealObject } from '../../src/backup/archive/sealed_object.ts';
 import { decodeSegment, encodeSegment } from '../../src/backup/archive/segment_codec.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';

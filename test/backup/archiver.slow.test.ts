@@ -7,7 +7,7 @@ import { ArchiveLease, readArchiveStatus } from '../../src/backup/archive/archiv
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
 import { encryptionKeyOf } from '../../src/backup/archive/encryption_key.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -6,7 +6,7 @@ import {
   restorePrefix,
 } from '../../src/backup/restore_prefix.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { text } from '../bytes.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { codeOf } from '../outcomes.ts';

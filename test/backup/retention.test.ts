@@ -14,7 +14,7 @@ import type { ArchiveObject } from '../../src/backup/archive/archive_target.ts';
 import { type Coverage, coverageOf } from '../../src/backup/archive/coverage.ts';
 import { planRestore } from '../../src/backup/archive/restore_plan.ts';
 import { removableObjects } from '../../src/backup/archiver/retention.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 
 const HOUR = 3_600_000;

@@ -6,7 +6,7 @@ import { createHash, createHmac } from 'node:crypto';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import type { Ports } from '../../src/ports.ts';
+import type { Ports } from '../../src/foundation/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';
 
 export const ACCESS_KEY = 'AKIDTEST';

@@ -4,11 +4,11 @@ import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
-import { namesOf } from '../../src/certificates/names.ts';
-import { pemBlocks } from '../../src/certificates/pem.ts';
-import { issueRevocationList, readRevocationList } from '../../src/certificates/revocation_list.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { issueCertificate, makeAuthority } from '../../src/security/certificates/authority.ts';
+import { namesOf } from '../../src/security/certificates/names.ts';
+import { pemBlocks } from '../../src/security/certificates/pem.ts';
+import { issueRevocationList, readRevocationList } from '../../src/security/certificates/revocation_list.ts';
 import { testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
 

@@ -5,10 +5,14 @@
 import type { AddressInfo } from 'node:net';
 import { connect, createServer, type SecureContextOptions, type TLSSocket, type TlsOptions } from 'node:tls';
 import * as assert from 'uvu/assert';
-import { type CertificateAndKey, issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
-import { namesOf } from '../../src/certificates/names.ts';
-import { pemBlocks } from '../../src/certificates/pem.ts';
-import { issueRevocationList } from '../../src/certificates/revocation_list.ts';
+import {
+  type CertificateAndKey,
+  issueCertificate,
+  makeAuthority,
+} from '../../src/security/certificates/authority.ts';
+import { namesOf } from '../../src/security/certificates/names.ts';
+import { pemBlocks } from '../../src/security/certificates/pem.ts';
+import { issueRevocationList } from '../../src/security/certificates/revocation_list.ts';
 import { testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
 

@@ -3,10 +3,10 @@
  * it cannot check an individual replica.
  */
 import { openConnection, type TcpConnection } from '../../src/client/cluster/tcp_connection.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { copyRecord, keyAfter, type StoredRecord } from '../../src/foundation/record.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { copyRecord, keyAfter, type StoredRecord } from '../../src/record.ts';
 import type { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readStatus } from '../../src/wire/client/client_admin_codec.ts';
 import { readBatch, readPage, writeScan, writeWatch } from '../../src/wire/client/client_codec.ts';

@@ -6,7 +6,7 @@
  * remove one), it is skipped and logged. Network faults can overlap: the last fault set on a link wins, and
  * the end of any of them heals the link.
  */
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { type Cluster, isTransient, type Member } from './cluster.ts';
 import type { LinkFault } from './link.ts';
 import { NatsNetwork } from './nats_network.ts';

@@ -6,14 +6,18 @@
  * passed.
  */
 import { join } from 'node:path';
-import { ClockBounds } from '../../src/history/events/clock_bounds.ts';
-import { EventHistory } from '../../src/history/events/event_history.ts';
-import type { OperationRecord, Violation, WatcherRecord } from '../../src/history/events/observations.ts';
-import { checkStoreTime, checkTtlPeriods, keyTtlPeriods } from '../../src/history/guarantees/lease_check.ts';
-import { checkReadLevels } from '../../src/history/guarantees/read_level_check.ts';
-import { checkRevisions } from '../../src/history/guarantees/revision_check.ts';
-import { checkSessions } from '../../src/history/guarantees/session_check.ts';
-import { checkWatches } from '../../src/history/guarantees/watch_check.ts';
+import { ClockBounds } from '../../src/sim/history/events/clock_bounds.ts';
+import { EventHistory } from '../../src/sim/history/events/event_history.ts';
+import type { OperationRecord, Violation, WatcherRecord } from '../../src/sim/history/events/observations.ts';
+import {
+  checkStoreTime,
+  checkTtlPeriods,
+  keyTtlPeriods,
+} from '../../src/sim/history/guarantees/lease_check.ts';
+import { checkReadLevels } from '../../src/sim/history/guarantees/read_level_check.ts';
+import { checkRevisions } from '../../src/sim/history/guarantees/revision_check.ts';
+import { checkSessions } from '../../src/sim/history/guarantees/session_check.ts';
+import { checkWatches } from '../../src/sim/history/guarantees/watch_check.ts';
 import { Command } from '../end_to_end/processes.ts';
 import type { StoredEntry, StoredEvent } from './direct_node.ts';
 

@@ -7,7 +7,7 @@
  *
  * Invariant: every fault ends within the round. The final heal clears any remaining effects.
  */
-import type { ConfigInput } from '../../src/config.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { SeededRandom } from '../raft/random.ts';
 import type { LinkFault } from './link.ts';
 

@@ -7,8 +7,8 @@
  * too short.
  */
 import type { KeyEntry } from '../../src/client/types/store_types.ts';
-import { KvError } from '../../src/errors.ts';
-import type { EntrySeen, OperationRecord, WatcherRecord } from '../../src/history/events/observations.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { EntrySeen, OperationRecord, WatcherRecord } from '../../src/sim/history/events/observations.ts';
 
 type Invocation = Pick<OperationRecord, 'client' | 'kind'> &
   Partial<

@@ -5,9 +5,9 @@
  * A watch that falls behind the compacted revision ends with COMPACTED. It then restarts at the oldest
  * available revision, with a new record.
  */
-import { KvError } from '../../src/errors.ts';
-import type { WatcherRecord } from '../../src/history/events/observations.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
+import type { WatcherRecord } from '../../src/sim/history/events/observations.ts';
 import { sleep } from '../waiting.ts';
 import { RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';

@@ -7,7 +7,6 @@ import { X509Certificate } from 'node:crypto';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { namesOf } from '../../src/certificates/names.ts';
 import { writeFiles } from '../../src/cli/certificates/certificate_files.ts';
 import {
   initFolder,
@@ -16,7 +15,8 @@ import {
   revoke,
 } from '../../src/cli/certificates/certificate_folder.ts';
 import { asText, describeFile } from '../../src/cli/certificates/describe_certificates.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { namesOf } from '../../src/security/certificates/names.ts';
 import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { damagedObject, generationOf, logFolder } from '../../src/backup/archive/archive_format.ts';
 import { s3Error } from '../../src/backup/targets/s3_responses.ts';
 import { adviceFor } from '../../src/cli/terminal/error_advice.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { RESTORE_DIRECTORY } from '../../src/node/directory/node_storage.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';

@@ -3,7 +3,7 @@ import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { text } from '../bytes.ts';
 import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

@@ -5,7 +5,7 @@ import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';
 import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_parser.ts';
 import { parseMember } from '../../src/cli/serve.ts';
 import { displayBytes, table } from '../../src/cli/terminal/output.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
 import { test } from '../suite.ts';
 

@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { pinoLogger } from '../../src/observability/pino_logger.ts';
+import { pinoLogger } from '../../src/foundation/observability/pino_logger.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { Command, killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

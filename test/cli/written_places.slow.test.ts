@@ -4,7 +4,7 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { startServer } from '../../src/server.ts';
 import { text } from '../bytes.ts';
 import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';

@@ -8,7 +8,7 @@ import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect, resolveTransport } from '../../src/connect.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { startServer } from '../../src/server.ts';
 import { startArchiver } from '../backup/archive_lab.ts';

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
 import { type EmbeddedStore, open } from '../../src/embedded.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 
 let store: EmbeddedStore;

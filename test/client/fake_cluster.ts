@@ -4,7 +4,7 @@
 import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
 import { connectWith } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { type ConfigInput, parseConfig } from '../../src/config.ts';
+import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import type { MemberInfo } from '../../src/wire/messages/messages.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
 import { testPorts } from '../virtual_time.ts';

@@ -6,8 +6,8 @@
 import * as assert from 'uvu/assert';
 import { LeaseKeeper } from '../../src/client/locks/lease_keeper.ts';
 import type { LeaseCalls } from '../../src/client/types/channel.ts';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
-import type { Ports } from '../../src/ports.ts';
+import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
+import type { Ports } from '../../src/foundation/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
 

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import type { ElectionLeader, Lock } from '../../src/client/types/lock_types.ts';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
+import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { text } from '../bytes.ts';
 import { ClusterLab, LAB_CONFIG } from '../node/cluster_lab.ts';
 import { codeOf } from '../outcomes.ts';

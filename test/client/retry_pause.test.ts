@@ -1,7 +1,7 @@
 /** Pauses between the attempts of a call. */
 import * as assert from 'uvu/assert';
 import { retryPauseMs } from '../../src/client/retries/retry_pause.ts';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
+import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 
 const longestMs = (code: ErrorCode, attempts: number): number =>

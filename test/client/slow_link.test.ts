@@ -3,7 +3,7 @@
  * however long it takes.
  */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 import { withSlowLink } from './slow_link.ts';
 

@@ -9,11 +9,11 @@ import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../src/client/cluster/tcp_channel.ts';
 import { createStore } from '../../src/client/store.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
+import type { ByteStream, Dial, Listen, ListenEvents } from '../../src/foundation/streams/byte_stream.ts';
 import { Scheduler } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../../src/sim/core/sim_process.ts';
-import type { ByteStream, Dial, Listen, ListenEvents } from '../../src/streams/byte_stream.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
 
 const ADDRESS = 'node-1:7400';

@@ -6,10 +6,10 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
 import { connect } from '../../src/connect.ts';
 import { open } from '../../src/embedded.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { SnapshotStream } from '../../src/service/service.ts';

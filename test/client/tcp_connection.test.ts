@@ -8,7 +8,7 @@ import {
   openConnection,
   type TcpConnection,
 } from '../../src/client/cluster/tcp_connection.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeWelcome } from '../../src/wire/client/client_codec.ts';

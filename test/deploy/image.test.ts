@@ -11,7 +11,7 @@ import * as assert from 'uvu/assert';
 import { parse } from 'yaml';
 import { environmentSettings, unknownVariables } from '../../src/cli/config/environment.ts';
 import { parseMembers } from '../../src/cli/serve.ts';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';
 import { ROOT } from './chart.ts';
 import { instruction, lastStage } from './image.ts';

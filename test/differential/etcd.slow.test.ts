@@ -11,7 +11,7 @@
 
 import * as assert from 'uvu/assert';
 import { etcdMethods } from '../../src/api/grpc/services/methods.ts';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { requireBinaries } from '../binaries.ts';

@@ -3,8 +3,8 @@
  * loopback, in temporary directories, without fsync.
  */
 import { spawn } from 'node:child_process';
-import type { ConfigInput } from '../../src/config.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { startServer } from '../../src/server.ts';
 import { killOnExit, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';

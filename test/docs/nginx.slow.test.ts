@@ -7,7 +7,7 @@ import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { requireBinaries } from '../binaries.ts';

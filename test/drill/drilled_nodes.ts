@@ -4,7 +4,11 @@
  */
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type CertificateAndKey, issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
+import {
+  type CertificateAndKey,
+  issueCertificate,
+  makeAuthority,
+} from '../../src/security/certificates/authority.ts';
 import { Command, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 

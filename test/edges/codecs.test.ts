@@ -5,9 +5,9 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
+import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../src/raft/configuration.ts';
-import type { StoredRecord } from '../../src/record.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readMembers,

@@ -6,8 +6,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
-import { parseConfig } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Operation } from '../../src/kv/model/command.ts';
 import { USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
 import { Waiters } from '../../src/node/waiters.ts';

@@ -12,7 +12,7 @@
  * KVORUM_EDGE_SEED and KVORUM_EDGE_PATH to the values it printed.
  */
 import type * as fc from 'fast-check';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
+import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { ByteReader } from '../../src/wire/bytes/varint.ts';
 
 /** Allocation allowance that is independent of the input size. */

@@ -5,7 +5,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
 import { ByteReader } from '../../src/wire/bytes/varint.ts';
 import { FRAME_HEADER_BYTES, FrameReader } from '../../src/wire/client/client_frames.ts';

@@ -5,7 +5,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { crc32 } from '../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { verifyLog } from '../../src/storage/log/recovery/verify.ts';

@@ -4,7 +4,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { compareRecords, copyRecord, type StoredRecord } from '../../src/record.ts';
+import { compareRecords, copyRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeRecord, RecordReader, recordSizeBound } from '../../src/storage/snapshot/record_codec.ts';
 import {

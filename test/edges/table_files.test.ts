@@ -10,7 +10,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { decodeManifest } from '../../src/storage/tables/format/manifest.ts';
 import { verifyTable } from '../../src/storage/tables/verify_table.ts';

@@ -3,7 +3,7 @@
  * test/wire/command_arbitraries.ts for commands, results and records.
  */
 import * as fc from 'fast-check';
-import { ERROR_CODES, type ErrorCode, KvError } from '../../src/errors.ts';
+import { ERROR_CODES, type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import type { KvState } from '../../src/kv/state_machine.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import {

@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process';
 import { readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { fillDisk, freeDiskSpace } from '../chaos/small_disk.ts';
 import { freePorts } from '../free_ports.ts';

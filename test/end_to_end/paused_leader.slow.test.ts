@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { connect, type Store } from '../../src/index.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';

@@ -6,7 +6,7 @@
  * number means a lost write.
  */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { connect, type Store } from '../../src/index.ts';
 
 const ATTEMPT_MS = 10_000;

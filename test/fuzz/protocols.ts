@@ -11,7 +11,7 @@ import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { OPCODE_BY_CALL } from '../../src/api/nats/call_names.ts';
 import { ROUTE_BY_CALL } from '../../src/api/nats/json_routes.ts';
 import { ROUTES } from '../../src/api/rest/routes.ts';
-import { subjectsOf } from '../../src/nats/subjects.ts';
+import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
 import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';

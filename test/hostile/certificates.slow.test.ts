@@ -2,8 +2,8 @@
 import { randomBytes } from 'node:crypto';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { KvError } from '../../src/errors.ts';
-import { readTlsFiles, type TlsFiles } from '../../src/tls/tls_files.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { readTlsFiles, type TlsFiles } from '../../src/security/tls/tls_files.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { frame } from '../api/raw_client.ts';

@@ -4,7 +4,7 @@
  */
 // needs: nats-server
 import { connect, createInbox, headers, type NatsConnection } from '@nats-io/transport-node';
-import { subjectsOf } from '../../src/nats/subjects.ts';
+import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { NatsServer } from '../nats/nats_server.ts';

@@ -1,6 +1,6 @@
 /** Sends raw bytes, such as malformed handshakes, to the peer port and summarizes the responses. */
 import type { Socket } from 'node:net';
-import { errorCodeOf } from '../../src/errors.ts';
+import { errorCodeOf } from '../../src/foundation/errors.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { KIND_PING, KIND_PONG, KIND_REFUSAL, KIND_WELCOME } from '../../transports/peer_handshake.ts';
 import { framed, RawClient } from '../transports/tcp_lab.ts';

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { ErrorCode } from '../../src/errors.ts';
+import type { ErrorCode } from '../../src/foundation/errors.ts';
 import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
 import type { Command, CommandResult, PlainCommand } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';

@@ -1,4 +1,6 @@
 /** Command builders for tests, and a state machine on `PlainEngine` that tracks its own log index. */
+
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import type {
   Command,
   CommandResult,
@@ -15,7 +17,6 @@ import type {
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
-import type { StoredRecord } from '../../src/record.ts';
 import type { ClientCommandLimits } from '../../src/wire/commands/command_codec.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import { bytes, text } from '../bytes.ts';

@@ -1,11 +1,11 @@
 /** Tests leases in the state machine: grant, attach, renew, revoke and expire. */
 
 import * as assert from 'uvu/assert';
+import { compareKeys } from '../../src/foundation/record.ts';
 import { LeaseTable } from '../../src/kv/lease_table.ts';
 import { MAX_LEASE_TTL_MS } from '../../src/kv/leases.ts';
 import type { CommandResult, KvEvent } from '../../src/kv/model/command.ts';
 import { keyOfLeaseRow, leaseRowKey, leaseRows } from '../../src/kv/model/lease_rows.ts';
-import { compareKeys } from '../../src/record.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { code, key, keyName, NO_ID, put, remove, Store, touch, txn, write } from './commands.ts';

@@ -3,8 +3,8 @@
  * node's settings.
  */
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import {
   MAX_KEY_BYTES,

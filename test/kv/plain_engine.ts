@@ -11,7 +11,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../src/record.ts';
+} from '../../src/foundation/record.ts';
 import type { KvEngine } from '../../src/storage/engine/engine_port.ts';
 
 interface VersionChain {

@@ -1,7 +1,7 @@
 /** Example-based tests of the watch hub. Random interleavings are in watch_property.test.ts. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { KvEvent } from '../../src/kv/model/command.ts';
 import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import { type WatchedRange, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';

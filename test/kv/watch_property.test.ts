@@ -6,12 +6,12 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { Command, KvEvent } from '../../src/kv/model/command.ts';
 import { rangeContains } from '../../src/kv/model/key_order.ts';
 import { WatchHistoryCollector } from '../../src/kv/watch/watch_history.ts';
 import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch/watch_hub.ts';
-import type { StoredRecord } from '../../src/record.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { key, keyName, put, remove, Store, txn, write } from './commands.ts';

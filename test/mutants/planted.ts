@@ -568,7 +568,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'lock-given-out-of-line',
     seed: 1,
     what: 'Whoever waits for a lock has it as soon as its neighbour in front is gone, without a look at who stands before that one: who gives up waiting hands on what it never had.',
-    file: 'src/recipes/lock_queue.js',
+    file: 'src/client/recipes/lock_queue.js',
     by: ['contention'],
     settings: { kinds: ['crash', 'clientSilence'], parts: ['locks'] },
     edits: [
@@ -583,7 +583,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'lock-line-read-anywhere',
     seed: 4,
     what: 'Who stands in front is asked of any node, as it happens to be: one that lags behind shows nobody.',
-    file: 'src/recipes/lock_queue.js',
+    file: 'src/client/recipes/lock_queue.js',
     by: ['contention'],
     settings: { kinds: ['delay', 'partition'], parts: ['locks'] },
     edits: [
@@ -709,7 +709,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'stream-goes-on-after-a-gap',
     seed: 6,
     what: 'A byte stream over a message bus takes what comes after a lost message as if nothing were missing: a frame that went in pieces arrives with the bytes of others in it.',
-    file: 'src/nats/bus_stream.js',
+    file: 'src/foundation/nats/bus_stream.js',
     by: ['frame order'],
     settings: { nodes: 3, kinds: ['drop'], broker: true },
     edits: [{ find: 'if (at !== this.#receivedBytes) {', replace: 'if (at < 0) {' }],
@@ -718,7 +718,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'repeated-message-taken-twice',
     seed: 1,
     what: 'A byte stream over a message bus takes a message that comes twice as new bytes: its frames are delivered twice.',
-    file: 'src/nats/bus_stream.js',
+    file: 'src/foundation/nats/bus_stream.js',
     by: ['frame order'],
     settings: { nodes: 3, kinds: ['duplicate'], broker: true },
     edits: [

@@ -34,7 +34,7 @@ test('a copy has the bug and all that imports it, and shares the rest with the b
     const machine = 'src/kv/state_machine.js';
     assert.is.not((await load(copy, machine))['StateMachine'], (await load(build, machine))['StateMachine']);
     assert.ok(existsSync(join(copy, 'src/sim/run.js')));
-    assert.not(existsSync(join(copy, 'src/errors.js')));
+    assert.not(existsSync(join(copy, 'src/foundation/errors.js')));
     assert.not(existsSync(join(copy, 'src/storage/engine/engine.js')));
   } finally {
     await removeMutant(copy);

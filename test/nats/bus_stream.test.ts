@@ -1,7 +1,7 @@
 /** Tests that byte streams over a message bus close with the same semantics as sockets. */
 import * as assert from 'uvu/assert';
-import type { BusStream } from '../../src/nats/bus_stream.ts';
-import { BusStreams } from '../../src/nats/bus_streams.ts';
+import type { BusStream } from '../../src/foundation/nats/bus_stream.ts';
+import { BusStreams } from '../../src/foundation/nats/bus_streams.ts';
 import { BrokerLab } from '../sim/broker_lab.ts';
 import { test } from '../suite.ts';
 

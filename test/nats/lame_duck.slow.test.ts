@@ -3,7 +3,7 @@
 import { connect as connectNats } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
-import { NatsBus } from '../../src/nats/nats_bus.ts';
+import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { requireBinaries } from '../binaries.ts';

@@ -1,5 +1,5 @@
 /** An in-memory message bus for tests. It delivers messages synchronously. */
-import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../src/nats/bus.ts';
+import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../src/foundation/nats/bus.ts';
 
 interface Subscriber {
   readonly pattern: readonly string[];

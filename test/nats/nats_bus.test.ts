@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
 import * as assert from 'uvu/assert';
-import { NatsBus } from '../../src/nats/nats_bus.ts';
+import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
 import { test } from '../suite.ts';

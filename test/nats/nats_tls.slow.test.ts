@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
-import { messageOf } from '../../src/errors.ts';
-import { NatsBus } from '../../src/nats/nats_bus.ts';
+import { messageOf } from '../../src/foundation/errors.ts';
+import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
@@ -32,7 +32,7 @@ async function outcomeOf(servers: readonly string[], tlsCaFile?: string): Promis
 /** The same in a process whose default CAs include `caFile`, so that the bus needs no TLS option. */
 async function outcomeWithDefaultCa(server: string, caFile: string): Promise<string> {
   const program = `
-    const { NatsBus } = await import('${new URL('../../src/nats/nats_bus.js', import.meta.url)}');
+    const { NatsBus } = await import('${new URL('../../src/foundation/nats/nats_bus.js', import.meta.url)}');
     const { realPorts } = await import('${new URL('../../src/real_ports.js', import.meta.url)}');
     const report = (message) => (console.log(message), process.exit());
     new NatsBus({ servers: ['${server}'], name: 'test', ports: realPorts(), report });`;

@@ -7,9 +7,9 @@
 
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
 import { connect } from '../../src/connect.ts';
-import { NatsBus } from '../../src/nats/nats_bus.ts';
+import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import { NatsConnector } from '../../transports/nats.ts';

@@ -3,10 +3,10 @@
  * forwards them.
  */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { Command } from '../../src/kv/model/command.ts';
-import { INTERNAL_IDENTITY } from '../../src/security/identity.ts';
 import { type AdministrationCall, CALL_PERMISSIONS } from '../../src/service/call_permissions.ts';
+import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
 import { ACTIONS, type AdminAction, actionGrant, actionKey } from '../../src/wire/commands/actions.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';

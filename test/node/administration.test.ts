@@ -3,7 +3,7 @@
  * cannot escalate their own privileges.
  */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { AuthTable } from '../../src/kv/auth/auth.ts';
 import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
 import { refuseEscalation } from '../../src/node/calls/auth/escalation.ts';

@@ -4,10 +4,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { Operation } from '../../src/kv/model/command.ts';
-import { type Identity, INTERNAL_IDENTITY } from '../../src/security/identity.ts';
 import { signToken } from '../../src/security/tokens.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type { AuthRequest } from '../../src/wire/messages/auth_messages.ts';

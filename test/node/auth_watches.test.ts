@@ -3,7 +3,7 @@
  * already superseded.
  */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { AuthGate } from '../../src/node/calls/auth/auth_gate.ts';
 import { AuthWatches } from '../../src/node/calls/auth/auth_watches.ts';
 import { test } from '../suite.ts';

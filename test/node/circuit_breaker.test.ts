@@ -1,7 +1,7 @@
 /** Tests the circuit breaker in isolation and in requests between nodes. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { CircuitBreaker } from '../../src/node/peers/circuit_breaker.ts';
 import { PeerRpc } from '../../src/node/peers/peer_rpc.ts';
 import { realPorts } from '../../src/real_ports.ts';

@@ -3,7 +3,7 @@
  * accepts only deletes.
  */
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -6,8 +6,8 @@
 
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
-import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../src/storage/disk/memory_disk_nodes.ts';

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import type { WatchEvent } from '../../src/client/types/store_types.ts';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { text } from '../bytes.ts';

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { text } from '../bytes.ts';
 import { failureIfAny } from '../outcomes.ts';

@@ -3,7 +3,7 @@
  * state.
  */
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';
 import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';

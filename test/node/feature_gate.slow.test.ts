@@ -5,7 +5,7 @@
 import * as assert from 'uvu/assert';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { FEATURES, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
-import { INTERNAL_IDENTITY } from '../../src/security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
 import { text } from '../bytes.ts';

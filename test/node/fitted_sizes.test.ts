@@ -1,6 +1,6 @@
 /** Tests how storage unit sizes are scaled to small and large disks. */
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { fitSizes, fitToDisk, largestUnitBytes } from '../../src/node/replication/fitted_sizes.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';

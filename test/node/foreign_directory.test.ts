@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { text } from '../bytes.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { FollowerRetention } from '../../src/node/background/housekeeping.ts';
 import type { RaftCore } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';

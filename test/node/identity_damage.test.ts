@@ -1,7 +1,7 @@
 /** Tests that a node never accepts a corrupt identity from node.json. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
 import { realPorts } from '../../src/real_ports.ts';

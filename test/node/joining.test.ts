@@ -1,7 +1,7 @@
 /** Tests a new node while it catches up through configurations that are older than its own membership. */
 import * as assert from 'uvu/assert';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { startAutoPromotion } from '../../src/node/directory/joining.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
 import type { Service } from '../../src/service/service.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import type { TxnRequest } from '../../src/client/types/store_types.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';

@@ -85,7 +85,7 @@ test('a failure reaches all of a batch, and gives their places free; too many ar
   const many = Array.from({ length: 10_000 }, () => 1n);
   for (let i = 0; i < 20; i++) waiting.push(codeOf(bench.renewals.renewAll(many, 1)));
   assert.is(await codeOf(bench.renewals.renew(1n, 1)), 'OVERLOADED');
-  const { KvError: Failure } = await import('../../src/errors.ts');
+  const { KvError: Failure } = await import('../../src/foundation/errors.ts');
   for (const { answer } of bench.sent) answer(Promise.reject(new Failure('NO_LEADER', 'gone')));
   assert.equal(new Set(await Promise.all(waiting)), new Set(['NO_LEADER']));
   const again = bench.renewals.renew(1n, 1);

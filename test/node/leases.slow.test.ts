@@ -3,7 +3,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';

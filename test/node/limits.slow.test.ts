@@ -1,7 +1,7 @@
 /** Tests full disks, overload and other forms of resource exhaustion. */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';

@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { type ConfigInput, parseConfig } from '../../src/config.ts';
+import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -1,6 +1,6 @@
 /** Tests that a member with another history or other keys stops, and that a sound member never does. */
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { findFork, termStarts } from '../../src/wire/messages/lineage.ts';

@@ -1,6 +1,6 @@
 /** Tests that spares replace dead members and no others. Virtual time makes the long waits cheap. */
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { memberHealthOf } from '../../src/service/member_metrics.ts';
 import { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';

@@ -1,7 +1,7 @@
 /** Tests adding and removing members under write load, and catching up by snapshot. */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';

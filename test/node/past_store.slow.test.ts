@@ -3,7 +3,7 @@
  * at that revision.
  */
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { scanPrefix } from '../../src/node/offline/past_entries.ts';
 import { openAtPointInTime } from '../../src/node/offline/past_store.ts';
 import type { ReplayTarget } from '../../src/node/offline/replay.ts';

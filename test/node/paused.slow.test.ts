@@ -3,7 +3,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';

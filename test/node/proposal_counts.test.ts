@@ -1,10 +1,10 @@
 /** Tests proposal metrics: each failure counts once, and a settled proposal no longer counts as pending. */
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals } from '../../src/node/replication/proposals.ts';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
-import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
 

@@ -2,7 +2,7 @@
  * Tests recovery from permanent quorum loss: a surviving member's directory becomes a single-node cluster.
  */
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { createLogAt } from '../../src/node/offline/begin_log.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { type RecoverResult, recoverDirectory } from '../../src/node/offline/recover.ts';

@@ -5,10 +5,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { KvorumNode } from '../../src/node/node.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
 import type { Member } from '../../src/raft/types.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { StreamTransport } from '../../transports/stream_transport.ts';

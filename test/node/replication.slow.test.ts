@@ -1,7 +1,7 @@
 /** Tests three-node replication: writes through any node, leader crashes, and loss of unsynced data. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';

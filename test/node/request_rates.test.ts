@@ -1,7 +1,7 @@
 /** Tests the per-prefix token buckets that limit requests per second, using a fake clock. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
 import { QuotaRateLimiter } from '../../src/service/limits/quota_rate_limiter.ts';

@@ -1,11 +1,11 @@
 /** Tests exporting snapshots and restoring new clusters from them. */
 import { createHash } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { type RestoreOptions, restoreDirectory } from '../../src/node/offline/restore.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/trailer.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';

@@ -5,8 +5,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { timeBudgetMs } from '../budget.ts';
 import { text } from '../bytes.ts';

@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { readIdentity } from '../../src/node/directory/identity.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';

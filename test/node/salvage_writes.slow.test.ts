@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { salvage as salvageDirectory } from '../../src/node/offline/salvage.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';

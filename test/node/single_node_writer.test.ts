@@ -4,15 +4,15 @@
  */
 
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { Applier } from '../../src/node/replication/applier.ts';
 import { Proposals } from '../../src/node/replication/proposals.ts';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
-import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
 import { ENTRY_COMMAND } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

@@ -2,7 +2,7 @@
  * Ports for one node whose timers can be paused, as with SIGSTOP: no callback runs until the node resumes.
  * Timers can also be sped up, turning seconds into milliseconds.
  */
-import type { Ports, TimerHandle, Timers } from '../../src/ports.ts';
+import type { Ports, TimerHandle, Timers } from '../../src/foundation/ports.ts';
 import { testPorts } from '../virtual_time.ts';
 
 /** Shorter delays are not sped up, which leaves Raft ticks unchanged. */

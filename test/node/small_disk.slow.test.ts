@@ -3,8 +3,8 @@
  * for any value size.
  */
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';

@@ -4,7 +4,7 @@
  * admitted.
  */
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';

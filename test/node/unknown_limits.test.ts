@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { offlineConfig } from '../../src/cli/recovery/offline_config.ts';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Command } from '../../src/kv/model/command.ts';
 import { type OfflineConfig, OfflineStore } from '../../src/node/offline/offline_store.ts';
 import { scanPrefix } from '../../src/node/offline/past_entries.ts';

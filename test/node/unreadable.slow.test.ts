@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';

@@ -4,13 +4,13 @@
  */
 
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals } from '../../src/node/replication/proposals.ts';
 import { ReadBarrier } from '../../src/node/replication/read_barrier.ts';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
-import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';

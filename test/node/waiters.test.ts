@@ -1,6 +1,6 @@
 /** Tests calls that wait for a condition on a node. */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { Waiters } from '../../src/node/waiters.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

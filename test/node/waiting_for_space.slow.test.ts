@@ -1,6 +1,6 @@
 /** Tests that writes wait, and are not rejected, while the store can free disk space by itself. */
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -1,9 +1,9 @@
 /** Tests history reads for watchers while the node's data is being replaced. */
 
 import * as assert from 'uvu/assert';
-import { type Config, parseConfig } from '../../src/config.ts';
+import type { ScanPage, VersionsRequest } from '../../src/foundation/record.ts';
+import { type Config, parseConfig } from '../../src/foundation/settings/config.ts';
 import { Watches } from '../../src/node/calls/reads/watches.ts';
-import type { ScanPage, VersionsRequest } from '../../src/record.ts';
 import { key, put, Store, write } from '../kv/commands.ts';
 import { test } from '../suite.ts';
 import { turns } from '../waiting.ts';

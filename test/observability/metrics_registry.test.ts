@@ -3,9 +3,13 @@
  * histograms, and isolation of a failing metric.
  */
 import * as assert from 'uvu/assert';
-import { exponentialBounds, Histogram, SYNC_BOUNDS } from '../../src/observability/metrics/instruments.ts';
-import { MetricsRegistry } from '../../src/observability/metrics/registry.ts';
-import { prometheusText } from '../../src/observability/metrics/text_format.ts';
+import {
+  exponentialBounds,
+  Histogram,
+  SYNC_BOUNDS,
+} from '../../src/foundation/observability/metrics/instruments.ts';
+import { MetricsRegistry } from '../../src/foundation/observability/metrics/registry.ts';
+import { prometheusText } from '../../src/foundation/observability/metrics/text_format.ts';
 import { test } from '../suite.ts';
 
 /** Returns the Prometheus text without the registry's own error counter. */

@@ -1,8 +1,8 @@
 /** Tests the two log formats: JSON and human-readable text. */
 import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
-import { type LogOptions, pinoLogger } from '../../src/observability/pino_logger.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { type LogOptions, pinoLogger } from '../../src/foundation/observability/pino_logger.ts';
 import { test } from '../suite.ts';
 
 const ESCAPE = '\u001b';
@@ -86,7 +86,7 @@ test('lines below the level are not made', () => {
 });
 
 test('no line is lost when the process ends at once, nor one that is written while it ends', () => {
-  const module = new URL('../../src/observability/pino_logger.js', import.meta.url).href;
+  const module = new URL('../../src/foundation/observability/pino_logger.js', import.meta.url).href;
   for (const format of ['json', 'text']) {
     const program = `
       const { pinoLogger } = await import(${JSON.stringify(module)});
@@ -103,7 +103,7 @@ test('no line is lost when the process ends at once, nor one that is written whi
 });
 
 test('drops lines beyond its queue, and counts them in the next line, when the reader is slow', () => {
-  const module = new URL('../../src/observability/pino_logger.js', import.meta.url).href;
+  const module = new URL('../../src/foundation/observability/pino_logger.js', import.meta.url).href;
   const program = `
     const { pinoLogger } = await import(${JSON.stringify(module)});
     const logger = pinoLogger('info', {});

@@ -1,6 +1,6 @@
 /** Tests which values the log redacts and which it keeps. */
 import * as assert from 'uvu/assert';
-import { redactText, redactValue } from '../../src/observability/redaction.ts';
+import { redactText, redactValue } from '../../src/foundation/observability/redaction.ts';
 import { test } from '../suite.ts';
 
 const SECRET = 'Tr0ub4dor-and-3';

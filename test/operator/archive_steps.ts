@@ -1,5 +1,5 @@
 /** What the operator does to the archivers and to the place of the backups. */
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { CLOCK_OFFSETS_MS, STEPS as CLUSTER_STEPS, found, rollBack, type Step } from './cluster_steps.ts';
 import { Violation } from './ledger.ts';
 import type { Operator } from './operator.ts';

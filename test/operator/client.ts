@@ -4,9 +4,9 @@
  */
 import { connectWith } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { Dial } from '../../src/foundation/streams/byte_stream.ts';
 import type { SimProcess } from '../../src/sim/core/sim_process.ts';
-import type { Dial } from '../../src/streams/byte_stream.ts';
 import { type Change, markOf, type State, Violation } from './ledger.ts';
 import type { Machine } from './machine.ts';
 import { attempt, type Stage } from './stage.ts';

@@ -1,6 +1,7 @@
 /** What the operator does to the machines of a cluster. Each step leaves a sound cluster behind. */
-import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+
+import { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { DEFAULT_BUMP_REVISION } from '../../src/node/offline/raised_revision.ts';
 import { recoverDirectory } from '../../src/node/offline/recover.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';

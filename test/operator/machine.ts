@@ -3,8 +3,9 @@
  * peers through the real stream transport.
  */
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
-import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import type { ByteStream, StreamListener } from '../../src/foundation/streams/byte_stream.ts';
 import { initialMemberIdentity, singleNodeIdentity } from '../../src/node/directory/founding.ts';
 import type { Identity } from '../../src/node/directory/identity.ts';
 import { joinedConfiguration } from '../../src/node/directory/joining.ts';
@@ -14,7 +15,6 @@ import { emptyDirectory } from '../../src/sim/faults/disk_loss.ts';
 import { type SimConfig, simConfig } from '../../src/sim/machines/sim_config.ts';
 import { SimNode } from '../../src/sim/machines/sim_node.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import type { ByteStream, StreamListener } from '../../src/streams/byte_stream.ts';
 import type { PeerConnector, PeerSocket } from '../../transports/connector.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import type { History } from './ledger.ts';

@@ -5,7 +5,7 @@
 import { once } from 'node:events';
 import { parseArgs } from 'node:util';
 import { Worker } from 'node:worker_threads';
-import { messageOf } from '../../src/errors.ts';
+import { messageOf } from '../../src/foundation/errors.ts';
 import type { OperatorRun } from './run.ts';
 import { describeFailure, Tally } from './tally.ts';
 

@@ -2,7 +2,7 @@
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
 import { readArchivedPast } from '../../src/backup/archived_past.ts';
 import { verifyArchive } from '../../src/backup/verify_archive.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { DEFAULT_BUMP_REVISION } from '../../src/node/offline/raised_revision.ts';
 import type { NewDirectoryOptions } from '../../src/node/offline/restore.ts';
 import { type PointInTimeRestoreResult, restoreToPointInTime } from '../../src/node/offline/restore_past.ts';

@@ -7,7 +7,7 @@
  * - A sound cluster serves, and a backup heals: refusing everything does not pass.
  * - The same seed gives the same run.
  */
-import { messageOf } from '../../src/errors.ts';
+import { messageOf } from '../../src/foundation/errors.ts';
 import * as archive from './archive_steps.ts';
 import * as cluster from './cluster_steps.ts';
 import { Violation } from './ledger.ts';

@@ -5,7 +5,7 @@
  * machines in any condition before it calls `observe` and `mend`.
  */
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { type Answer, Client } from './client.ts';
 import { type History, type State, Violation } from './ledger.ts';

@@ -1,5 +1,5 @@
 /** What all parts of one run share: virtual time, the network, the oracle, and the record of steps. */
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { Scheduler } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../../src/sim/core/sim_process.ts';

@@ -3,7 +3,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import {
   decodeConfiguration,
   EMPTY_CONFIGURATION,

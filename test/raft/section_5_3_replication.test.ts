@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { Inflight } from '../../src/raft/state/progress.ts';
 import type { AppendRequest, Message } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';

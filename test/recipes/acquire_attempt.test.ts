@@ -4,12 +4,12 @@
  */
 import * as assert from 'uvu/assert';
 import { recipeStoreOf } from '../../src/api/contender.ts';
-import { KvError } from '../../src/errors.ts';
+import { AcquireAttempt } from '../../src/client/recipes/acquire_attempt.ts';
+import { queueOf } from '../../src/client/recipes/lock_queue.ts';
+import type { RecipeStore } from '../../src/client/recipes/recipe_store.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { TxnBody, TxnResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { AcquireAttempt } from '../../src/recipes/acquire_attempt.ts';
-import { queueOf } from '../../src/recipes/lock_queue.ts';
-import type { RecipeStore } from '../../src/recipes/recipe_store.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';

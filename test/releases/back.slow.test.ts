@@ -6,7 +6,7 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect, open } from '../../src/index.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';

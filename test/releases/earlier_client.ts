@@ -2,7 +2,7 @@
  * Runs a client of an earlier release in a loop. It writes each key once, reads it back and records every
  * operation.
  */
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { Store } from '../../src/index.ts';
 import type { Recorder } from '../chaos/recorder.ts';
 import { sleep } from '../waiting.ts';

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
 import { environmentSettings, unknownVariables } from '../../src/cli/config/environment.ts';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { open, type StoreUpkeep } from '../../src/index.ts';
 import { simConfig } from '../../src/sim/machines/sim_config.ts';
 import { test } from '../suite.ts';

@@ -68,7 +68,7 @@ test('what the table allows is allowed', () => {
         "import '../raft/raft.js';\nimport '../service/service.js';\nimport 'node:path';",
       'build/src/raft/raft.js': 'export const raft = 1;',
       'build/src/service/service.js': 'export {};',
-      'build/src/errors.js': 'export const e = 1;',
+      'build/src/foundation/errors.js': 'export const e = 1;',
     }),
     [],
   );

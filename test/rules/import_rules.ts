@@ -2,7 +2,6 @@
  * Checks the imports of the sources, type imports included: layers, packages, cycles, and unused files and
  * folders. Each check returns its violations as text.
  */
-import { dirname } from 'node:path/posix';
 import { importProblem, layerOf, packageProblem } from './layers.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
@@ -61,12 +60,6 @@ export function folderCycles(files: readonly SourceFile[]): string[] {
     }
   }
   return cyclesIn(edges);
-}
-
-/** Folders that directly hold more than `maxFiles` files. */
-export function crowdedFolders(files: readonly SourceFile[], maxFiles: number): string[] {
-  const folders = files.map(({ path }) => dirname(path));
-  return [...new Set(folders)].filter((folder) => folders.filter((one) => one === folder).length > maxFiles);
 }
 
 function cyclesIn(edges: ReadonlyMap<string, Iterable<string>>): string[] {

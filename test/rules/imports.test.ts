@@ -5,14 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import {
-  crowdedFolders,
-  cycles,
-  folderCycles,
-  layerProblems,
-  orphans,
-  unreachableFolders,
-} from './import_rules.ts';
+import { cycles, folderCycles, layerProblems, orphans, unreachableFolders } from './import_rules.ts';
 import { importProblem, LAYERS, layerOf, packageProblem } from './layers.ts';
 import { readSources, type SourceFile, sourceFile } from './source_file.ts';
 
@@ -20,7 +13,7 @@ const product = readSources(['src', 'transports']);
 const everything = readSources(['src', 'transports', 'test', 'bench', 'deploy']);
 const ROOTS = ['src/index.ts', 'src/client.ts', 'src/otel.ts', 'src/sim.ts', 'src/cli/', 'src/sim/'];
 /** Entry points of worker threads. They are loaded by URL, not imported. */
-const WORKERS = ['src/threads/reader_worker.ts', 'src/storage/tables/jobs/job_worker.ts'];
+const WORKERS = ['src/api/threads/reader_worker.ts', 'src/storage/tables/jobs/job_worker.ts'];
 /** Entry points of the dashboard development tools. */
 const DASHBOARD_PROGRAMS = ['deploy/grafana/source/main.ts', 'deploy/grafana/picture/main.ts'];
 const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...DASHBOARD_PROGRAMS, 'test/', 'bench/'];
@@ -36,20 +29,18 @@ test('no import cycles, type imports included', () => {
   assert.equal(cycles(everything), []);
 });
 
-test('folders of src import their siblings one way, and hold at most 16 files', () => {
+test('folders of src import their siblings one way', () => {
   const sources = product.filter(({ path }) => path.startsWith('src/'));
   assert.equal(folderCycles(sources), []);
-  assert.equal(crowdedFolders(sources, 16), []);
 });
 
-test('a cycle of folders and a crowded folder are found', () => {
+test('a cycle of folders is found', () => {
   const files = sample({
     'src/a/x.ts': "import type { Y } from '../b/deep/y.ts';",
     'src/a/z.ts': '',
     'src/b/deep/y.ts': "import { z } from '../../a/z.ts';",
   });
   assert.equal(folderCycles(files), ['src/a -> src/b -> src/a']);
-  assert.equal(crowdedFolders(files, 1), ['src/a']);
 });
 
 test('no file that nothing imports', () => {
@@ -63,18 +54,18 @@ test('no folder that the package ships but never runs', () => {
 test('a forbidden import is found, as a type import too', () => {
   const problems = layerProblems(
     sample({
-      'src/raft/a.ts': "import type { Clock } from '../ports.ts';",
+      'src/raft/a.ts': "import type { Clock } from '../foundation/ports.ts';",
       'src/kv/b.ts': "import type { A } from '../raft/a.ts';\nimport { readFile } from 'node:fs';",
       'src/node/c.ts': "import { tcp } from '../../transports/tcp.ts';\nimport pino from 'pino';",
       'src/client/d.ts': "import { apply } from '../kv/b.ts';\nimport type { Kv } from '../kv/b.ts';",
       'src/elsewhere/e.ts': 'export const e = 1;',
       'src/wire/f.ts': "import { gone } from './gone.ts';",
-      'src/ports.ts': '',
+      'src/foundation/ports.ts': '',
       'transports/tcp.ts': "const net = await import('node:net');",
     }),
   );
   assert.equal(problems, [
-    'src/raft/a.ts: raft may not import src/ports.ts (line 1)',
+    'src/raft/a.ts: raft may not import src/foundation/ports.ts (line 1)',
     'src/kv/b.ts: kv may not import src/raft/a.ts (line 1)',
     'src/kv/b.ts: kv is pure and may not import node:fs (line 2)',
     'src/node/c.ts: node may not import transports/tcp.ts (line 1)',

@@ -4,7 +4,7 @@
  *
  * Paths are source paths relative to the project root. A path that ends in `/` matches everything below it,
  * and any other path matches one file. Files of the same layer may always import each other. The most
- * specific row wins, so `src/errors.ts` takes precedence over `src/`.
+ * specific row wins, so `src/foundation/errors.ts` takes precedence over `src/`.
  */
 export interface Layer {
   readonly name: string;
@@ -22,14 +22,14 @@ export interface Layer {
 
 /** Files that every layer may import. The exception is raft, which may import only the error type. */
 export const FOUNDATION = [
-  'src/errors.ts',
-  'src/ports.ts',
-  'src/config.ts',
+  'src/foundation/errors.ts',
+  'src/foundation/ports.ts',
+  'src/foundation/settings/config.ts',
   'src/foundation/version.ts',
   'src/foundation/address.ts',
   'src/foundation/did_you_mean.ts',
   'src/foundation/worker_file.ts',
-  'src/record.ts',
+  'src/foundation/record.ts',
   'src/foundation/byte_views.ts',
   'src/foundation/is_object.ts',
   'src/foundation/slab.ts',
@@ -44,42 +44,51 @@ export const FOUNDATION = [
 ] as const;
 
 const BYTE_STREAMS = [
-  'src/streams/byte_stream.ts',
-  'src/streams/net_streams.ts',
-  'src/streams/stream_events.ts',
+  'src/foundation/streams/byte_stream.ts',
+  'src/foundation/streams/net_streams.ts',
+  'src/foundation/streams/stream_events.ts',
 ];
 /** Metric instruments for hot paths. */
-const INSTRUMENTS = 'src/observability/metrics/instruments.ts';
+const INSTRUMENTS = 'src/foundation/observability/metrics/instruments.ts';
 /** The definition of keys. */
 const KEYSPACE = 'src/kv/model/keyspace.ts';
 /** Requests and responses of the service. */
 const MESSAGES = ['src/wire/messages/'];
 
 export const LAYERS: readonly Layer[] = [
-  { name: 'durations', paths: ['src/foundation/durations.ts'], mayImport: ['src/errors.ts'], pure: true },
-  { name: 'record', paths: ['src/record.ts'], mayImport: [] },
+  {
+    name: 'durations',
+    paths: ['src/foundation/durations.ts'],
+    mayImport: ['src/foundation/errors.ts'],
+    pure: true,
+  },
+  { name: 'record', paths: ['src/foundation/record.ts'], mayImport: [] },
   { name: 'pending map', paths: ['src/foundation/pending_map.ts'], mayImport: [], pure: true },
-  { name: 'turn share', paths: ['src/foundation/turn_share.ts'], mayImport: ['src/ports.ts'] },
+  { name: 'turn share', paths: ['src/foundation/turn_share.ts'], mayImport: ['src/foundation/ports.ts'] },
   { name: 'slab', paths: ['src/foundation/slab.ts', 'src/foundation/copy_bytes.ts'], mayImport: [] },
   { name: 'is object', paths: ['src/foundation/is_object.ts'], mayImport: [], pure: true },
   { name: 'byte views', paths: ['src/foundation/byte_views.ts'], mayImport: [], pure: true },
-  { name: 'errors', paths: ['src/errors.ts'], mayImport: [], pure: true },
-  { name: 'ports', paths: ['src/ports.ts'], mayImport: [], pure: true },
+  { name: 'errors', paths: ['src/foundation/errors.ts'], mayImport: [], pure: true },
+  { name: 'ports', paths: ['src/foundation/ports.ts'], mayImport: [], pure: true },
   { name: 'version', paths: ['src/foundation/version.ts'], mayImport: [], pure: true },
   { name: 'worker file', paths: ['src/foundation/worker_file.ts'], mayImport: [] },
   { name: 'near words', paths: ['src/foundation/did_you_mean.ts'], mayImport: [], pure: true },
   {
     name: 'schema issues',
     paths: ['src/foundation/schema_issues.ts'],
-    mayImport: ['src/errors.ts'],
+    mayImport: ['src/foundation/errors.ts'],
     packages: ['zod'],
     pure: true,
   },
   {
     name: 'config',
-    paths: ['src/config.ts', 'src/settings/config_schema.ts', 'src/settings/'],
+    paths: [
+      'src/foundation/settings/config.ts',
+      'src/foundation/settings/config_schema.ts',
+      'src/foundation/settings/',
+    ],
     mayImport: [
-      'src/errors.ts',
+      'src/foundation/errors.ts',
       'src/foundation/did_you_mean.ts',
       'src/foundation/address.ts',
       'src/foundation/schema_issues.ts',
@@ -89,40 +98,49 @@ export const LAYERS: readonly Layer[] = [
     packages: ['zod'],
     pure: true,
   },
-  { name: 'address', paths: ['src/foundation/address.ts'], mayImport: ['src/errors.ts'], pure: true },
-  { name: 'real ports', paths: ['src/real_ports.ts'], mayImport: ['src/ports.ts'] },
-  { name: 'byte stream', paths: ['src/streams/byte_stream.ts'], mayImport: [] },
-  { name: 'stream events', paths: ['src/streams/stream_events.ts'], mayImport: [] },
+  {
+    name: 'address',
+    paths: ['src/foundation/address.ts'],
+    mayImport: ['src/foundation/errors.ts'],
+    pure: true,
+  },
+  { name: 'real ports', paths: ['src/real_ports.ts'], mayImport: ['src/foundation/ports.ts'] },
+  { name: 'byte stream', paths: ['src/foundation/streams/byte_stream.ts'], mayImport: [] },
+  { name: 'stream events', paths: ['src/foundation/streams/stream_events.ts'], mayImport: [] },
   {
     name: 'net streams',
-    paths: ['src/streams/net_streams.ts'],
-    mayImport: ['src/errors.ts', 'src/streams/byte_stream.ts'],
+    paths: ['src/foundation/streams/net_streams.ts'],
+    mayImport: ['src/foundation/errors.ts', 'src/foundation/streams/byte_stream.ts'],
   },
   { name: 'saved text', paths: ['src/foundation/text_file.ts'], mayImport: [] },
   {
     name: 'secret file',
     paths: ['src/foundation/secret_file.ts'],
-    mayImport: ['src/errors.ts', 'src/foundation/text_file.ts'],
+    mayImport: ['src/foundation/errors.ts', 'src/foundation/text_file.ts'],
   },
-  { name: 'private file', paths: ['src/foundation/private_file.ts'], mayImport: ['src/errors.ts'] },
+  {
+    name: 'private file',
+    paths: ['src/foundation/private_file.ts'],
+    mayImport: ['src/foundation/errors.ts'],
+  },
   {
     name: 'nats',
-    paths: ['src/nats/'],
+    paths: ['src/foundation/nats/'],
     mayImport: [...FOUNDATION, ...BYTE_STREAMS],
     packages: ['@nats-io/transport-node'],
   },
   {
     name: 'tls',
-    paths: ['src/tls/'],
+    paths: ['src/security/tls/'],
     mayImport: [
       ...FOUNDATION,
       ...BYTE_STREAMS,
       'src/foundation/private_file.ts',
-      'src/certificates/',
-      'src/observability/logger.ts',
+      'src/security/certificates/',
+      'src/foundation/observability/logger.ts',
     ],
   },
-  { name: 'raft', paths: ['src/raft/'], mayImport: ['src/errors.ts'], pure: true },
+  { name: 'raft', paths: ['src/raft/'], mayImport: ['src/foundation/errors.ts'], pure: true },
   { name: 'instruments', paths: [INSTRUMENTS], mayImport: [], pure: true },
   {
     name: 'kv',
@@ -135,7 +153,7 @@ export const LAYERS: readonly Layer[] = [
     name: 'wire',
     paths: ['src/wire/'],
     mayImport: [...FOUNDATION, ...MESSAGES, 'src/raft/', 'src/kv/'],
-    mayImportTypes: ['src/observability/tracing/', 'src/streams/byte_stream.ts'],
+    mayImportTypes: ['src/foundation/observability/tracing/', 'src/foundation/streams/byte_stream.ts'],
   },
   { name: 'lineage schema', paths: ['src/wire/lineage_schema.ts'], mayImport: MESSAGES, packages: ['zod'] },
   {
@@ -144,46 +162,53 @@ export const LAYERS: readonly Layer[] = [
     mayImport: [...FOUNDATION, 'src/raft/types.ts', INSTRUMENTS],
     packages: ['@assemblyscript/loader', 'level-rocksdb'],
   },
-  { name: 'certificates', paths: ['src/certificates/'], mayImport: [...FOUNDATION] },
+  { name: 'certificates', paths: ['src/security/certificates/'], mayImport: [...FOUNDATION] },
   {
     name: 'security',
     paths: ['src/security/'],
     mayImport: [
       ...FOUNDATION,
       'src/kv/model/auth_types.ts',
-      'src/settings/',
-      'src/observability/',
-      'src/certificates/pem.ts',
+      'src/service/identity.ts',
+      'src/foundation/settings/',
+      'src/foundation/observability/',
+      'src/security/certificates/pem.ts',
     ],
     packages: ['jose'],
   },
   {
     name: 'audit',
-    paths: ['src/audit/'],
+    paths: ['src/security/audit/'],
     mayImport: [
       ...FOUNDATION,
-      'src/settings/audit_settings.ts',
+      'src/foundation/settings/audit_settings.ts',
       'src/storage/disk/disk.ts',
       'src/wire/commands/actions.ts',
       'src/service/written_command.ts',
       KEYSPACE,
     ],
-    mayImportTypes: ['src/kv/', 'src/service/', 'src/security/', 'src/observability/', 'src/wire/'],
+    mayImportTypes: [
+      'src/kv/',
+      'src/service/',
+      'src/security/',
+      'src/foundation/observability/',
+      'src/wire/',
+    ],
   },
   {
     name: 'observability',
-    paths: ['src/observability/'],
-    mayImport: [...FOUNDATION, INSTRUMENTS, 'src/settings/hidden_credentials.ts'],
+    paths: ['src/foundation/observability/'],
+    mayImport: [...FOUNDATION, INSTRUMENTS, 'src/foundation/settings/hidden_credentials.ts'],
     packages: ['pino'],
   },
   {
     name: 'opentelemetry',
     // otel.ts loads the package, and otel_tracer.ts receives its API as an argument.
-    paths: ['src/otel.ts', 'src/observability/tracing/otel_tracer.ts'],
+    paths: ['src/otel.ts', 'src/foundation/observability/tracing/otel_tracer.ts'],
     mayImport: [
-      'src/observability/tracing/',
+      'src/foundation/observability/tracing/',
       'src/client/requests/known_options.ts',
-      'src/ports.ts',
+      'src/foundation/ports.ts',
       'src/real_ports.ts',
       'src/foundation/version.ts',
     ],
@@ -199,7 +224,7 @@ export const LAYERS: readonly Layer[] = [
       'src/storage/',
       'src/wire/',
       'src/service/',
-      'src/observability/',
+      'src/foundation/observability/',
       'src/security/',
       'transports/transport.ts',
     ],
@@ -212,23 +237,23 @@ export const LAYERS: readonly Layer[] = [
       ...FOUNDATION,
       'src/wire/',
       'src/security/',
-      'src/nats/',
-      'src/tls/',
-      'src/certificates/names.ts',
-      'src/certificates/object_ids.ts',
+      'src/foundation/nats/',
+      'src/security/tls/',
+      'src/security/certificates/names.ts',
+      'src/security/certificates/object_ids.ts',
       INSTRUMENTS,
     ],
-    mayImportTypes: ['src/raft/types.ts', 'src/streams/byte_stream.ts'],
+    mayImportTypes: ['src/raft/types.ts', 'src/foundation/streams/byte_stream.ts'],
   },
   {
     name: 'service',
     paths: ['src/service/'],
-    mayImport: [...FOUNDATION, 'src/kv/', 'src/wire/', 'src/security/identity.ts'],
-    mayImportTypes: ['src/raft/types.ts', 'src/security/', 'src/observability/tracing/'],
+    mayImport: [...FOUNDATION, 'src/kv/', 'src/wire/', 'src/service/identity.ts'],
+    mayImportTypes: ['src/raft/types.ts', 'src/security/', 'src/foundation/observability/tracing/'],
   },
   {
     name: 'recipes',
-    paths: ['src/recipes/'],
+    paths: ['src/client/recipes/'],
     mayImport: [...FOUNDATION, 'src/wire/', KEYSPACE],
     mayImportTypes: ['src/kv/', ...MESSAGES],
   },
@@ -238,13 +263,13 @@ export const LAYERS: readonly Layer[] = [
     mayImport: [
       ...FOUNDATION,
       ...BYTE_STREAMS,
-      'src/nats/',
+      'src/foundation/nats/',
       'src/service/',
       'src/node/',
-      'src/recipes/',
+      'src/client/recipes/',
       'src/wire/',
       'src/security/',
-      'src/observability/',
+      'src/foundation/observability/',
       KEYSPACE,
       // JSON bodies express the same requests as the client API, so they share its validation and command
       // building.
@@ -261,25 +286,25 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'client',
     paths: ['src/client/'],
-    mayImport: [...FOUNDATION, ...BYTE_STREAMS, 'src/recipes/', 'src/wire/', KEYSPACE],
+    mayImport: [...FOUNDATION, ...BYTE_STREAMS, 'src/client/recipes/', 'src/wire/', KEYSPACE],
     mayImportTypes: [
       'src/kv/',
       'src/service/',
-      'src/nats/',
-      'src/tls/tls_options.ts',
-      'src/observability/tracing/',
+      'src/foundation/nats/',
+      'src/security/tls/tls_options.ts',
+      'src/foundation/observability/tracing/',
     ],
   },
   {
     name: 'threads',
-    paths: ['src/readers.ts', 'src/threads/'],
+    paths: ['src/readers.ts', 'src/api/threads/'],
     mayImport: [
       ...FOUNDATION,
       'src/real_ports.ts',
       'src/storage/',
       'src/wire/',
       'src/client/',
-      'src/security/',
+      'src/service/identity.ts',
       KEYSPACE,
     ],
     mayImportTypes: ['src/kv/', 'src/service/'],
@@ -295,16 +320,16 @@ export const LAYERS: readonly Layer[] = [
       // Defines the state in a snapshot's header.
       'src/node/node_state.ts',
       'src/client/',
-      'src/recipes/lock_queue.ts',
+      'src/client/recipes/lock_queue.ts',
     ],
-    mayImportTypes: ['src/observability/'],
+    mayImportTypes: ['src/foundation/observability/'],
     packages: ['aws4fetch', 'zod'],
   },
   {
     name: 'sim checkers',
-    paths: ['src/history/'],
+    paths: ['src/sim/history/'],
     // The checkers need the store clock's maximum rate to verify TTLs.
-    mayImport: ['src/errors.ts', 'src/node/replication/store_clock.ts'],
+    mayImport: ['src/foundation/errors.ts', 'src/node/replication/store_clock.ts'],
     pure: true,
   },
   {
@@ -312,13 +337,13 @@ export const LAYERS: readonly Layer[] = [
     paths: [
       'src/index.ts',
       'src/client.ts',
-      'src/embedded/close_on_exit.ts',
+      'src/wiring/embedded/close_on_exit.ts',
       'src/connect.ts',
       'src/embedded.ts',
       'src/lazy_entries.ts',
-      'src/embedded/embedded_channel.ts',
+      'src/wiring/embedded/embedded_channel.ts',
       'src/server.ts',
-      'src/server/',
+      'src/wiring/server/',
       'src/cli/',
       'src/sim.ts',
       'src/sim/',

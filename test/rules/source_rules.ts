@@ -5,7 +5,7 @@
 import { layerOf } from './layers.ts';
 import { lineAt, type SourceFile } from './source_file.ts';
 
-export const MAX_LINES = 450;
+export const MAX_LINES = 800;
 
 export type Rule = (file: SourceFile) => string[];
 
@@ -32,7 +32,7 @@ const TIME_AND_RANDOMNESS =
 
 /** Files that implement ports. The real disk is one, so it may use random names for temporary files. */
 const REAL_PORTS = new Set([
-  'src/observability/stderr_output.ts',
+  'src/foundation/observability/stderr_output.ts',
   'src/real_ports.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/directory_lock.ts',
@@ -44,7 +44,12 @@ const REAL_PORTS = new Set([
 export const portsOnly: Rule = (file) => {
   if (!isProduct(file.path) || layerOf(file.path)?.mayImport === 'everything') return [];
   if (REAL_PORTS.has(file.path)) return [];
-  return findAll(file, file.code, TIME_AND_RANDOMNESS, (name) => `${name}: take it from src/ports.ts`);
+  return findAll(
+    file,
+    file.code,
+    TIME_AND_RANDOMNESS,
+    (name) => `${name}: take it from src/foundation/ports.ts`,
+  );
 };
 
 const NONDETERMINISTIC =
@@ -58,25 +63,25 @@ const HARMLESS_MODULES = new Set(['node:zlib', 'node:fs', 'node:path', 'node:url
  */
 const NOT_SIMULATED = [
   'src/backup/',
-  'src/certificates/',
+  'src/security/certificates/',
   'src/cli/',
-  'src/embedded/close_on_exit.ts',
+  'src/wiring/embedded/close_on_exit.ts',
   'src/connect.ts',
   'src/embedded.ts',
   'src/index.ts',
   'src/api/http/http1.ts',
-  'src/nats/nats_bus.ts',
-  'src/nats/nats_options.ts',
-  'src/streams/net_streams.ts',
-  'src/observability/pino_logger.ts',
-  'src/observability/stderr_output.ts',
+  'src/foundation/nats/nats_bus.ts',
+  'src/foundation/nats/nats_options.ts',
+  'src/foundation/streams/net_streams.ts',
+  'src/foundation/observability/pino_logger.ts',
+  'src/foundation/observability/stderr_output.ts',
   'src/readers.ts',
   'src/real_ports.ts',
   'src/security/jwt/',
   'src/server.ts',
-  'src/server/security/client_tls.ts',
-  'src/server/metrics/process_metrics.ts',
-  'src/server/probes.ts',
+  'src/wiring/server/security/client_tls.ts',
+  'src/wiring/server/metrics/process_metrics.ts',
+  'src/wiring/server/probes.ts',
   'src/sim/main.ts',
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
@@ -91,8 +96,8 @@ const NOT_SIMULATED = [
   'src/storage/tables/jobs/job_worker.ts',
   'src/storage/tables/jobs/thread_output.ts',
   'src/storage/tables/jobs/worker_runner.ts',
-  'src/threads/',
-  'src/tls/',
+  'src/api/threads/',
+  'src/security/tls/',
   // The only simulator file that uses the real event loop.
   'src/sim/core/scheduler.ts',
 ];

@@ -5,10 +5,14 @@
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type CertificateAndKey, issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
 import type { ConnectOptions } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
+import {
+  type CertificateAndKey,
+  issueCertificate,
+  makeAuthority,
+} from '../../src/security/certificates/authority.ts';
 import { type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';

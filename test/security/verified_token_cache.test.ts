@@ -1,6 +1,6 @@
 /** Tests that the cache verifies each token only once and has a bounded size. */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { VerifiedTokenCache } from '../../src/security/verified_token_cache.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

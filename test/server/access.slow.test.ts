@@ -6,7 +6,7 @@ import { chmodSync, mkdirSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
-import { KvError, messageOf } from '../../src/errors.ts';
+import { KvError, messageOf } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';

@@ -4,12 +4,12 @@
  */
 import { type AddressInfo, createServer } from 'node:net';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { checkFounders } from '../../src/server/founders.ts';
-import { advertisedAddresses } from '../../src/server/join.ts';
-import { PeerEventLogger } from '../../src/server/peer_event_logger.ts';
+import { checkFounders } from '../../src/wiring/server/founders.ts';
+import { advertisedAddresses } from '../../src/wiring/server/join.ts';
+import { PeerEventLogger } from '../../src/wiring/server/peer_event_logger.ts';
 import { FIRST_PROBE_ID, type ProbedRoute, probePeer } from '../../transports/probe.ts';
 import { TcpConnector } from '../../transports/tcp.ts';
 import { codeOf, failureOf } from '../outcomes.ts';

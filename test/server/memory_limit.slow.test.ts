@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../src/config.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect } from '../../src/index.ts';
 import { Command, killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { sendHttp } from '../hostile/whole_request.ts';

@@ -1,8 +1,8 @@
 /** Tests the per-user and per-address limits on request rate and failed logins, with a fake clock. */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
-import type { Identity } from '../../src/security/identity.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { type Caller, callerOf } from '../../src/service/caller.ts';
+import type { Identity } from '../../src/service/identity.ts';
 import { CallerRateLimiter } from '../../src/service/limits/caller_rates.ts';
 import { FailedLogins } from '../../src/service/limits/failed_logins.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';

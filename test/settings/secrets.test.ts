@@ -8,12 +8,12 @@ import { environmentSettings, variableOf } from '../../src/cli/config/environmen
 import { settingsAsJson, settingsAsYaml } from '../../src/cli/config/format_settings.ts';
 import { knownSettings } from '../../src/cli/config/known_settings.ts';
 import { hideSecrets } from '../../src/cli/hidden_arguments.ts';
-import { parseConfig } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { splitServers } from '../../src/foundation/nats/server_url.ts';
 import { readSecretFile } from '../../src/foundation/secret_file.ts';
-import { splitServers } from '../../src/nats/server_url.ts';
-import { SECTIONS } from '../../src/settings/config_schema.ts';
-import { secrecyOf } from '../../src/settings/secret_text.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { SECTIONS } from '../../src/foundation/settings/config_schema.ts';
+import { secrecyOf } from '../../src/foundation/settings/secret_text.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

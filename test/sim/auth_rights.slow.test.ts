@@ -9,7 +9,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { type SimClient, World } from '../../src/sim.ts';
 import { test } from '../suite.ts';

@@ -1,9 +1,9 @@
 /** Tests the text descriptions of calls and responses. */
 
 import * as assert from 'uvu/assert';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { Command, CommandResult, Operation } from '../../src/kv/model/command.ts';
 import { storedKey, USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
-import type { StoredRecord } from '../../src/record.ts';
 import {
   describeCommand,
   describeGet,

@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { EventHistory } from '../../src/history/events/event_history.ts';
-import { type ContentionRecord, checkContention } from '../../src/history/guarantees/contention_check.ts';
+import { EventHistory } from '../../src/sim/history/events/event_history.ts';
+import { type ContentionRecord, checkContention } from '../../src/sim/history/guarantees/contention_check.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
 

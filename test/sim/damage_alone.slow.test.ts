@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { isCorruptionError, KvError } from '../../src/errors.ts';
+import { isCorruptionError, KvError } from '../../src/foundation/errors.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { type DamageStep, damageDisk } from '../../src/sim/faults/disk_damage.ts';
 import { World } from '../../src/sim/world.ts';

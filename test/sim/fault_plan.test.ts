@@ -1,7 +1,7 @@
 /** Tests fault plans: generation from a seed, serialization and shrinking. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { BROKER_KINDS } from '../../src/sim/faults/broker_faults.ts';
 import { drawFaultPlan } from '../../src/sim/faults/draw_fault_plan.ts';

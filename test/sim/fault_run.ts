@@ -2,8 +2,9 @@
  * Runs a simple workload under faults. It exercises the faults and checks the invariants, but skips the
  * history checkers.
  */
-import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+
+import { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { SimulationError } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { drawFaultPlan } from '../../src/sim/faults/draw_fault_plan.ts';

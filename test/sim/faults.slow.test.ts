@@ -1,7 +1,7 @@
 /** Tests that each kind of fault has its effect, and that a run with a fault plan is deterministic. */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { HEALTHY } from '../../src/sim/machines/node_network.ts';
 import type { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';

@@ -1,7 +1,7 @@
 /** Tests the text descriptions of frames, for every message type and for arbitrary bytes. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { Message } from '../../src/raft/types.ts';
 import { describeFrame, messageKindOf } from '../../src/sim/timeline/frame_text.ts';
 import {

@@ -1,8 +1,8 @@
 /** Tests each invariant with a hand-made violation and with a similar valid case. */
 
 import * as assert from 'uvu/assert';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { Message } from '../../src/raft/types.ts';
-import type { StoredRecord } from '../../src/record.ts';
 import { AppliedState } from '../../src/sim/invariants/applied_state.ts';
 import { CommittedLog } from '../../src/sim/invariants/committed_log.ts';
 import { describeDamages, findDamage } from '../../src/sim/invariants/directory_check.ts';

@@ -4,7 +4,7 @@
  *     node build/test/sim/life.js SEED ...     prints the hash for each seed
  */
 import { fileURLToPath } from 'node:url';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { TraceEvent } from '../../src/sim/core/trace.ts';
 import { World } from '../../src/sim/world.ts';
 

@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { FaultPlan } from '../../src/sim/faults/fault_plan.ts';
 import { parseSimArgs, runOne, showRun } from '../../src/sim/main.ts';
 import { test } from '../suite.ts';

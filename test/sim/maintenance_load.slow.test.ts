@@ -4,14 +4,14 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { OperationRecord } from '../../src/history/events/observations.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
+import type { QuotaState } from '../../src/kv/quotas.ts';
+import type { OperationRecord } from '../../src/sim/history/events/observations.ts';
 import {
   checkMaintenance,
   type MaintenanceChange,
   timesWithoutExpiry,
-} from '../../src/history/guarantees/maintenance_check.ts';
-import { storedKey } from '../../src/kv/model/keyspace.ts';
-import type { QuotaState } from '../../src/kv/quotas.ts';
+} from '../../src/sim/history/guarantees/maintenance_check.ts';
 import { QuotaLimitCheck } from '../../src/sim/invariants/quota_rules.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';

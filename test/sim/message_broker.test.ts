@@ -1,6 +1,6 @@
 /** Tests that the simulated message broker routes and drops messages like a NATS server. */
 import * as assert from 'uvu/assert';
-import { type Bus, type BusMessage, isNoResponders } from '../../src/nats/bus.ts';
+import { type Bus, type BusMessage, isNoResponders } from '../../src/foundation/nats/bus.ts';
 import { test } from '../suite.ts';
 import { BrokerLab } from './broker_lab.ts';
 

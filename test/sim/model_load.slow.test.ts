@@ -4,12 +4,12 @@
  */
 
 import * as assert from 'uvu/assert';
-import { EventHistory } from '../../src/history/events/event_history.ts';
-import type { OperationRecord } from '../../src/history/events/observations.ts';
-import { checkCompactions } from '../../src/history/guarantees/compaction_check.ts';
-import { LeaseHistory } from '../../src/history/guarantees/lease_history.ts';
-import { checkNested } from '../../src/history/guarantees/nested_check.ts';
-import { checkPermissions } from '../../src/history/guarantees/permission_check.ts';
+import { EventHistory } from '../../src/sim/history/events/event_history.ts';
+import type { OperationRecord } from '../../src/sim/history/events/observations.ts';
+import { checkCompactions } from '../../src/sim/history/guarantees/compaction_check.ts';
+import { LeaseHistory } from '../../src/sim/history/guarantees/lease_history.ts';
+import { checkNested } from '../../src/sim/history/guarantees/nested_check.ts';
+import { checkPermissions } from '../../src/sim/history/guarantees/permission_check.ts';
 import { LOAD_PARTS } from '../../src/sim/load/model_call_generator.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';

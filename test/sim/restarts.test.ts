@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import type { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 import { scene } from './fault_scene.ts';

@@ -1,7 +1,7 @@
 /** Tests complete simulator runs. Both passing and failing runs must be reproducible. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { NO_FAULTS } from '../../src/sim/faults/fault_plan.ts';
 import { describeFailure, parseSimArgs, runOne } from '../../src/sim/main.ts';
 import { runSeed } from '../../src/sim/run.ts';

@@ -1,12 +1,12 @@
 /** Tests that simulated byte streams behave and fail like sockets. */
 
 import * as assert from 'uvu/assert';
+import type { ByteStream } from '../../src/foundation/streams/byte_stream.ts';
 import { Scheduler } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../../src/sim/core/sim_process.ts';
 import { Trace } from '../../src/sim/core/trace.ts';
 import { StreamNetwork } from '../../src/sim/machines/streams.ts';
-import type { ByteStream } from '../../src/streams/byte_stream.ts';
 import { test } from '../suite.ts';
 
 const ADDRESS = 'node-1:7400';

@@ -4,10 +4,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { ConfigInput } from '../../src/config.ts';
-import { EventHistory } from '../../src/history/events/event_history.ts';
-import { checkWatches } from '../../src/history/guarantees/watch_check.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { SIM_EPOCH_MS } from '../../src/sim/core/sim_process.ts';
+import { EventHistory } from '../../src/sim/history/events/event_history.ts';
+import { checkWatches } from '../../src/sim/history/guarantees/watch_check.ts';
 import { judge } from '../../src/sim/judge.ts';
 import { type ClientRecorder, Recorder } from '../../src/sim/load/recorder.ts';
 import { tokenOf, valueBytes, valueToken } from '../../src/sim/load/values.ts';

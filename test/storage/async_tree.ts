@@ -9,7 +9,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../src/record.ts';
+} from '../../src/foundation/record.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../../src/storage/tree.ts';
 
 export class AsyncTree implements Tree {

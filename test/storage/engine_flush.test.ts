@@ -1,7 +1,7 @@
 /** Tests background flushes: backlog, a full disk, failures and closing. */
 
 import * as assert from 'uvu/assert';
-import type { StoredRecord } from '../../src/record.ts';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';

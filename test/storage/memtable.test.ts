@@ -4,7 +4,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { FLAG_TOMBSTONE, type StoredRecord } from '../../src/record.ts';
+import { FLAG_TOMBSTONE, type StoredRecord } from '../../src/foundation/record.ts';
 import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import { test } from '../suite.ts';
 import {

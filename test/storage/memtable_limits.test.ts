@@ -6,7 +6,7 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import type { ScanRequest } from '../../src/record.ts';
+import type { ScanRequest } from '../../src/foundation/record.ts';
 import {
   MAX_STORED_KEY_BYTES,
   MAX_STORED_VALUE_BYTES,

@@ -6,7 +6,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../src/record.ts';
+} from '../../src/foundation/record.ts';
 
 export class MemtableModel {
   /** Sorted by key, then newest revision first. */

@@ -10,7 +10,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../src/record.ts';
+} from '../../src/foundation/record.ts';
 import type { Run } from '../../src/storage/tree.ts';
 import { bytes } from '../bytes.ts';
 

@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { compareRecords, type StoredRecord } from '../../src/foundation/record.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { compareRecords, type StoredRecord } from '../../src/record.ts';
 import {
   type LevelBatch,
   type LevelDatabase,

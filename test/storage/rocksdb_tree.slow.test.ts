@@ -4,7 +4,7 @@
  */
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import * as assert from 'uvu/assert';
-import type { StoredRecord } from '../../src/record.ts';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree.ts';
 import type { Run } from '../../src/storage/tree.ts';
 import { bytes } from '../bytes.ts';

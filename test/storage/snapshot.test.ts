@@ -2,7 +2,7 @@
 import { crc32 } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { compareRecords, copyRecord, type StoredRecord } from '../../src/record.ts';
+import { compareRecords, copyRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeRecord, RecordReader, recordSizeBound } from '../../src/storage/snapshot/record_codec.ts';
 import { encodeHeader } from '../../src/storage/snapshot/snapshot_format.ts';

@@ -1,8 +1,8 @@
 /** Tests a node's snapshot store: creation, chunked sending and receiving, and crash recovery. */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
-import { copyRecord, type StoredRecord } from '../../src/record.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import { copyRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { SnapshotStore } from '../../src/storage/snapshot/snapshot_store.ts';

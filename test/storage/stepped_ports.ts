@@ -1,5 +1,5 @@
 /** Ports with a manually advanced clock. A test can also defer their `afterIo` callbacks. */
-import type { Ports, TimerHandle } from '../../src/ports.ts';
+import type { Ports, TimerHandle } from '../../src/foundation/ports.ts';
 import { seeded } from '../seeded.ts';
 
 export class SteppedPorts implements Ports {

@@ -7,7 +7,7 @@ import {
   copyRecord,
   FLAG_TOMBSTONE,
   type StoredRecord,
-} from '../../src/record.ts';
+} from '../../src/foundation/record.ts';
 import type { Tree, TreeSnapshot } from '../../src/storage/tree.ts';
 import { bytes } from '../bytes.ts';
 import { seeded } from '../seeded.ts';

@@ -4,7 +4,7 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { type EmbeddedStore, open } from '../../src/embedded.ts';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf, failureOf, thrownBy } from '../outcomes.ts';

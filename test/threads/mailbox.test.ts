@@ -3,13 +3,13 @@
  */
 import { MessageChannel } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { Doorbell, Mailbox, REQUEST, type ReaderHandle } from '../../src/api/threads/mailbox.ts';
+import { MailboxClient } from '../../src/api/threads/mailbox_client.ts';
+import { MailboxServer } from '../../src/api/threads/mailbox_server.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { LocalService } from '../../src/service/service.ts';
-import { Doorbell, Mailbox, REQUEST, type ReaderHandle } from '../../src/threads/mailbox.ts';
-import { MailboxClient } from '../../src/threads/mailbox_client.ts';
-import { MailboxServer } from '../../src/threads/mailbox_server.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { failureOf, failureOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -5,10 +5,10 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ConfigInput } from '../../src/config.ts';
+import type { ReaderThread } from '../../src/api/threads/reader_thread.ts';
 import { type EmbeddedStore, open } from '../../src/embedded.ts';
-import { KvError } from '../../src/errors.ts';
-import type { ReaderThread } from '../../src/threads/reader_thread.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import type { StressArgs } from './stress_reader.ts';
 import { keyOf, pairOf, stressValue, WORD, WORD_COUNT } from './stress_schedule.ts';
 

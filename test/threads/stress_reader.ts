@@ -2,8 +2,9 @@
  * A reader thread of the stress test. It uses every read method until it is stopped, and throws on the first
  * wrong result.
  */
-import { KvError } from '../../src/errors.ts';
-import type { Reader, ReaderSnapshot } from '../../src/threads/reader.ts';
+
+import type { Reader, ReaderSnapshot } from '../../src/api/threads/reader.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { checkValue, keyOf, newestRevisionOf, PAIRS, WORD } from './stress_schedule.ts';
 
 export interface StressArgs {

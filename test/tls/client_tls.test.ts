@@ -5,9 +5,9 @@
 import * as assert from 'uvu/assert';
 import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
 import { environmentSettings } from '../../src/cli/config/environment.ts';
-import { type ConfigInput, parseConfig } from '../../src/config.ts';
-import { clientTlsMode } from '../../src/server/security/client_tls.ts';
-import { warnOfInsecurePorts } from '../../src/server/security/insecure_ports.ts';
+import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
+import { clientTlsMode } from '../../src/wiring/server/security/client_tls.ts';
+import { warnOfInsecurePorts } from '../../src/wiring/server/security/insecure_ports.ts';
 import { failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';

@@ -3,10 +3,10 @@ import { once } from 'node:events';
 import { type AddressInfo, connect as connectPlain, createServer, type Socket } from 'node:net';
 import { type ConnectionOptions, connect, TLSSocket } from 'node:tls';
 import * as assert from 'uvu/assert';
-import { silentLogger } from '../../src/observability/logger.ts';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { TlsAcceptor } from '../../src/tls/tls_acceptor.ts';
-import { TlsCredentials } from '../../src/tls/tls_credentials.ts';
+import { TlsAcceptor } from '../../src/security/tls/tls_acceptor.ts';
+import { TlsCredentials } from '../../src/security/tls/tls_credentials.ts';
 import { testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
 

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConnectOptions, connect } from '../../src/index.ts';
-import type { TlsOptions } from '../../src/tls/tls_options.ts';
+import type { TlsOptions } from '../../src/security/tls/tls_options.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
 import { codeOf, failureOf } from '../outcomes.ts';

@@ -2,7 +2,7 @@
 import { chmodSync, copyFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { TlsCredentials } from '../../src/tls/tls_credentials.ts';
+import { TlsCredentials } from '../../src/security/tls/tls_credentials.ts';
 import { testCertificates } from '../certificates.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';

@@ -2,7 +2,7 @@
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { filesVersion, readTlsFiles, type TlsFiles } from '../../src/tls/tls_files.ts';
+import { filesVersion, readTlsFiles, type TlsFiles } from '../../src/security/tls/tls_files.ts';
 import { testCertificates } from '../certificates.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

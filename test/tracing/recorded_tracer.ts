@@ -1,5 +1,10 @@
 /** A tracer that records spans in memory, for tests that need no SDK. */
-import type { Attributes, Span, SpanOptions, Tracer } from '../../src/observability/tracing/tracer.ts';
+import type {
+  Attributes,
+  Span,
+  SpanOptions,
+  Tracer,
+} from '../../src/foundation/observability/tracing/tracer.ts';
 
 export interface RecordedSpan {
   readonly name: string;

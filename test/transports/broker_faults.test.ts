@@ -4,7 +4,7 @@
  * soon return to the preferred route.
  */
 import * as assert from 'uvu/assert';
-import { messageOf } from '../../src/errors.ts';
+import { messageOf } from '../../src/foundation/errors.ts';
 import type { SimProcess } from '../../src/sim/core/sim_process.ts';
 import type { MessageBroker } from '../../src/sim/machines/message_broker.ts';
 import type { PeerConnector } from '../../transports/connector.ts';

@@ -1,7 +1,7 @@
 /** Runs the transport conformance suite on the in-process network, and tests its fault injection. */
 
 import * as assert from 'uvu/assert';
-import type { Ports } from '../../src/ports.ts';
+import type { Ports } from '../../src/foundation/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { MemoryNetwork, type MemoryNetworkOptions } from '../../transports/memory.ts';
 import type { Transport } from '../../transports/transport.ts';

@@ -1,7 +1,7 @@
 /** Runs the transport conformance suite on the NATS connector with a real NATS server. */
 // needs: nats-server
 
-import { NatsBus } from '../../src/nats/nats_bus.ts';
+import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';

@@ -1,7 +1,7 @@
 /** Tests how peer certificates are matched to nodes. */
 import { X509Certificate } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import type { CertificateOptions } from '../../src/certificates/authority.ts';
+import type { CertificateOptions } from '../../src/security/certificates/authority.ts';
 import type { PeerClaim } from '../../transports/connector.ts';
 import { checkPeerCertificate, type PeerCertificateRules } from '../../transports/peer_certificate.ts';
 import { FIRST_PROBE_ID } from '../../transports/probe.ts';

@@ -1,8 +1,8 @@
 /** Runs the transport conformance suite over TCP, and tests dead connection detection and clean shutdown. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
-import type { Ports } from '../../src/ports.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import type { Ports } from '../../src/foundation/ports.ts';
 import { Backoff } from '../../transports/backoff.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';

@@ -4,8 +4,8 @@
  */
 import { connect } from 'node:net';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { encodeHello, encodeRefusal, encodeWelcome } from '../../transports/peer_handshake.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';

@@ -1,7 +1,7 @@
 /** Peer TLS fixtures for the transport tests. */
-import { type Logger, silentLogger } from '../../src/observability/logger.ts';
+import { type Logger, silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { TlsCredentials } from '../../src/tls/tls_credentials.ts';
+import { TlsCredentials } from '../../src/security/tls/tls_credentials.ts';
 import type { PeerCertificateRules } from '../../transports/peer_certificate.ts';
 import { TlsSockets } from '../../transports/tls_sockets.ts';
 import type { CertificateFiles } from '../certificates.ts';

@@ -1,7 +1,7 @@
 /** Tests the encoding of users and permissions in the client protocol: round trips and corrupt input. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readAuthRequest,

@@ -3,6 +3,7 @@
  * encodings.
  */
 import * as fc from 'fast-check';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import { compareAlarms } from '../../src/kv/alarms.ts';
 import type { AuthChange, AuthState, Grant } from '../../src/kv/model/auth_types.ts';
 import type {
@@ -21,7 +22,6 @@ import type {
 } from '../../src/kv/model/command.ts';
 import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
-import type { StoredRecord } from '../../src/record.ts';
 import { leaseCommands, leaseId } from './lease_arbitraries.ts';
 
 export const safeInteger = fc.oneof(

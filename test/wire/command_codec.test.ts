@@ -4,7 +4,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import { MAX_TXN_DEPTH } from '../../src/kv/model/limits.ts';

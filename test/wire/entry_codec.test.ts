@@ -1,7 +1,7 @@
 /** Tests that commands round-trip through log entries. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeEntry, EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.ts';
 import { test } from '../suite.ts';

@@ -1,7 +1,7 @@
 /** Tests the encoding of peer introduction frames: round trips and invalid input. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { decodeIntroduction, encodeIntroduction, FRAME_INTRODUCTION } from '../../src/wire/peer_codec.ts';
 import { test } from '../suite.ts';
 

@@ -4,7 +4,7 @@
  */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import type { AppendRequest, Entry, EntryKind, Message } from '../../src/raft/types.ts';
 import { decodeMessage, encodeMessage } from '../../src/wire/raft_codec.ts';
 import { failureIfAnySync } from '../outcomes.ts';

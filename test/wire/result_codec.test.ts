@@ -1,7 +1,7 @@
 /** Tests the codecs for results, records and events: round trips and corrupt input. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { MAX_TXN_DEPTH } from '../../src/kv/model/limits.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {

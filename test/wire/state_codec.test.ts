@@ -3,7 +3,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { leaseRowsOf } from '../../src/kv/model/lease_state.ts';
 import type { KvState } from '../../src/kv/state_machine.ts';
 import type { TimeRows } from '../../src/kv/time_index.ts';

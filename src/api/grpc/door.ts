@@ -10,12 +10,12 @@
  *   leaves no socket open.
  */
 
-import type { DoorConfig, Limits } from '../../config.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
+import type { ByteStream, Listen, StreamListener } from '../../foundation/streams/byte_stream.ts';
+import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
 import { callerOf } from '../../service/caller.ts';
 import type { Service } from '../../service/service.ts';
-import type { ByteStream, Listen, StreamListener } from '../../streams/byte_stream.ts';
-import { listenTcp, peek } from '../../streams/net_streams.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';

@@ -2,7 +2,7 @@
  * etcd's error codes and messages, verbatim from its rpctypes package (3.4, 3.5), because clients compare the
  * messages. This is also the only place that maps Kvorum errors to etcd errors.
  */
-import { type ErrorCode, KvError } from '../../errors.ts';
+import { type ErrorCode, KvError } from '../../foundation/errors.ts';
 import { CODE, type Code, GrpcError } from './status.ts';
 
 const { INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, RESOURCE_EXHAUSTED, FAILED_PRECONDITION } = CODE;

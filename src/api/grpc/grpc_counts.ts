@@ -2,8 +2,8 @@
  * Counts gRPC calls and bytes as etcd does. `started` minus the sum of `handled` is the number of calls in
  * flight, including open streams. The number of counters is bounded by the number of methods.
  */
-import { Histogram } from '../../observability/metrics/instruments.ts';
-import type { Clock } from '../../ports.ts';
+import { Histogram } from '../../foundation/observability/metrics/instruments.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { Method } from './method.ts';
 import { CODE, type Code } from './status.ts';
 

@@ -10,7 +10,7 @@
  * - Reading stops when the client disconnects.
  * - A response that cannot be finished is aborted, so it never looks complete.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { BackpressureGate } from '../backpressure_gate.ts';
 import type { HttpBodyStream } from '../http/exchange.ts';
 import { ByteOutput } from '../http2/byte_output.ts';

@@ -2,9 +2,9 @@
  * Transport-independent definitions of gRPC services. The same methods serve gRPC (grpc_call.ts) and the JSON
  * gateway (gateway/).
  */
-import type { MaybePromise } from '../../record.ts';
-import type { Identity } from '../../security/identity.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { Caller } from '../../service/caller.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { ResponseMemory } from '../../service/service.ts';
 import type { LargeResponse } from './large_response.ts';

@@ -1,10 +1,10 @@
 /** HTTP request and response interfaces that are independent of the HTTP version (http1.ts, http2.ts). */
 
-import type { Ports } from '../../ports.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { ResponseMemory } from '../../service/service.ts';
-import type { ByteStream } from '../../streams/byte_stream.ts';
 import type { RequestBudget } from '../request_budget.ts';
 import type { RequestIds } from '../request_contexts.ts';
 import type { ResponseBudget } from '../response_budget.ts';

@@ -8,7 +8,7 @@ import {
 } from 'node:http';
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import type { ByteStream } from '../../streams/byte_stream.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import { BodyCollector } from './body_collector.ts';

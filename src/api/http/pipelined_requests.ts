@@ -6,8 +6,8 @@
  */
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import type { Ports } from '../../foundation/ports.ts';
 import { TurnShare } from '../../foundation/turn_share.ts';
-import type { Ports } from '../../ports.ts';
 
 const MAX_WAITING = 4_096;
 const STARTS_PER_TURN = 256;

@@ -5,7 +5,7 @@
  * doubles a node's request throughput.
  */
 import type { ServerResponse } from 'node:http';
-import type { Timers } from '../../ports.ts';
+import type { Timers } from '../../foundation/ports.ts';
 
 interface QueuedResponse {
   readonly response: ServerResponse;

@@ -10,7 +10,7 @@
  *
  * Programs send none of these headers, and notice nothing.
  */
-import { shortened } from '../../errors.ts';
+import { shortened } from '../../foundation/errors.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import {
   type HttpHandler,

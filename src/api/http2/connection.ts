@@ -12,9 +12,9 @@
  */
 
 import { PendingMap } from '../../foundation/pending_map.ts';
-import type { Ports } from '../../ports.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
-import type { ByteStream } from '../../streams/byte_stream.ts';
 import { CLOSING } from '../reconnect_queue.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
 import { FloodLimiter } from './flood_limiter.ts';

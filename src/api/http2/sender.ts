@@ -8,7 +8,7 @@
  * - Neither the stream window nor the connection window is exceeded.
  * - At most `MAX_SOCKET_BACKLOG_BYTES` of queued data are passed to a socket that is not draining.
  */
-import type { ByteStream } from '../../streams/byte_stream.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { ByteOutput } from './byte_output.ts';
 import { beginFrame, DEFAULT_WINDOW, endFrame, FLAG, FRAME, MAX_FRAME_BYTES } from './frames.ts';
 import { HeaderEncoder } from './hpack/encoder.ts';

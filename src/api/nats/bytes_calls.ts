@@ -1,6 +1,6 @@
 /** Handles NATS calls whose payloads use the binary client protocol (docs/formats/tcp_protocol.md). */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';

@@ -1,7 +1,8 @@
 /** The types of a NATS call and its response, and the code that binary and JSON calls share. */
-import type { Limits } from '../../config.ts';
-import type { BusMessage } from '../../nats/bus.ts';
-import type { Ports } from '../../ports.ts';
+
+import type { BusMessage } from '../../foundation/nats/bus.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { Limits } from '../../foundation/settings/config.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import { requireLogin, SMALL_REQUEST_BYTES } from '../request_budget.ts';

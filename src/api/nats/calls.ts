@@ -7,11 +7,12 @@
  * - Requests in flight are bounded in number and bytes.
  * - A node that leaves the queue group still handles the requests already routed to it.
  */
-import type { DoorConfig, Limits } from '../../config.ts';
-import { KvError } from '../../errors.ts';
-import type { Bus, BusMessage, BusSubscription } from '../../nats/bus.ts';
-import { isInbox, QUEUE_GROUP, type Subjects } from '../../nats/subjects.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import type { Bus, BusMessage, BusSubscription } from '../../foundation/nats/bus.ts';
+import { isInbox, QUEUE_GROUP, type Subjects } from '../../foundation/nats/subjects.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { JSON_TYPE } from '../rest/routing/route.ts';

@@ -5,11 +5,16 @@
  * then uses that node's own subject.
  */
 
-import { type Bus, type BusMessage, type BusSubscription, isNoResponders } from '../../nats/bus.ts';
-import { BusStreams } from '../../nats/bus_streams.ts';
-import { isInbox, QUEUE_GROUP, type Subjects } from '../../nats/subjects.ts';
-import type { Ports } from '../../ports.ts';
-import type { Listen } from '../../streams/byte_stream.ts';
+import {
+  type Bus,
+  type BusMessage,
+  type BusSubscription,
+  isNoResponders,
+} from '../../foundation/nats/bus.ts';
+import { BusStreams } from '../../foundation/nats/bus_streams.ts';
+import { isInbox, QUEUE_GROUP, type Subjects } from '../../foundation/nats/subjects.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { Listen } from '../../foundation/streams/byte_stream.ts';
 
 /** Maximum bytes in flight per client. All clients share the NATS server's 64 MiB buffer for this node. */
 const WINDOW_BYTES = 1024 * 1024;

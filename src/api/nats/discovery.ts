@@ -3,10 +3,10 @@
  * NATS services protocol (ADR-32).
  */
 
+import type { Bus, BusSubscription } from '../../foundation/nats/bus.ts';
+import { isInbox, QUEUE_GROUP } from '../../foundation/nats/subjects.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { VERSION } from '../../foundation/version.ts';
-import type { Bus, BusSubscription } from '../../nats/bus.ts';
-import { isInbox, QUEUE_GROUP } from '../../nats/subjects.ts';
-import type { Clock } from '../../ports.ts';
 import type { Service } from '../../service/service.ts';
 import type { Endpoint } from './endpoint.ts';
 

@@ -1,8 +1,8 @@
 /**
  * The door that serves clients through a NATS server. docs/formats/nats_protocol.md specifies its protocol.
  */
-import type { Bus } from '../../nats/bus.ts';
-import { subjectsOf } from '../../nats/subjects.ts';
+import type { Bus } from '../../foundation/nats/bus.ts';
+import { subjectsOf } from '../../foundation/nats/subjects.ts';
 import type { ClientTraffic } from '../client_traffic.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { startTcpDoor, type TcpDoorOptions } from '../tcp/door.ts';

@@ -2,7 +2,7 @@
  * A NATS service endpoint and the statistics that discovery reports for it: requests, processing time and
  * errors.
  */
-import { messageOf } from '../../errors.ts';
+import { messageOf } from '../../foundation/errors.ts';
 
 export interface EndpointStats {
   readonly num_requests: number;

@@ -1,6 +1,6 @@
 /** Handles JSON calls over NATS by running the REST door's routes without HTTP. */
 import { Counters } from '../../client/increment.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
 import type { HttpHeaders, HttpResponse } from '../http/exchange.ts';

@@ -3,9 +3,9 @@
  * JSON body parameters. The `value` field supplies a raw body.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { BusMessage } from '../../foundation/nats/bus.ts';
 import { showValue } from '../../foundation/schema_issues.ts';
-import type { BusMessage } from '../../nats/bus.ts';
 import { decodeBase64 } from '../base64.ts';
 import type { HttpHead } from '../http/exchange.ts';
 import { SMALL_REQUEST_BYTES } from '../request_budget.ts';

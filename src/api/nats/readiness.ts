@@ -2,10 +2,10 @@
  * Tracks whether this node is ready: it can reach the leader and has applied all committed entries. NATS
  * routes a request to any member of a queue group, so a node that is not ready must leave the group.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
-import { INTERNAL_IDENTITY } from '../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { Service } from '../../service/service.ts';
 
 const CHECK_INTERVAL_MS = 500;

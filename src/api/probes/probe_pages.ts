@@ -5,7 +5,7 @@
  * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full disk, a repair or a
  * slow start, which a restart would only prolong.
  */
-import { messageOf } from '../../errors.ts';
+import { messageOf } from '../../foundation/errors.ts';
 import type { Service } from '../../service/service.ts';
 import { type NodeLifecycle, START_STEPS, type StartStep } from './node_lifecycle.ts';
 import { readFailure } from './read_check.ts';

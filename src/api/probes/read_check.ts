@@ -1,7 +1,7 @@
 /** Checks that a node can serve reads. Most probes rely on this check. */
-import { messageOf } from '../../errors.ts';
+import { messageOf } from '../../foundation/errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
-import { INTERNAL_IDENTITY } from '../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { Service } from '../../service/service.ts';
 
 const TIMEOUT_MS = 3_000;

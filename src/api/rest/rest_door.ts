@@ -1,6 +1,6 @@
 /** The REST API under `/v1`, for plain HTTP clients. routes.ts lists its routes. */
 import { Counters } from '../../client/increment.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type HttpHandler, type HttpResponse, hasBody, type IncomingRequest } from '../http/exchange.ts';
 import { ROUTES } from './routes.ts';
 import { HttpProblem, sendProblem } from './routing/problem.ts';

@@ -5,7 +5,7 @@
  * - A client certificate, if neither is present.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Caller } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { CallOptions, LoginResult, Service } from '../../service/service.ts';

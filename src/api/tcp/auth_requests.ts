@@ -1,5 +1,5 @@
 /** Handles the TCP door's requests for authentication, users and roles. */
-import type { Identity } from '../../security/identity.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, LoginResult, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {

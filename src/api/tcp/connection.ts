@@ -7,16 +7,16 @@
  * copied once. Every request gets exactly one response, or the connection closes.
  */
 
-import type { DoorConfig, Limits } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import type { Ports } from '../../ports.ts';
-import type { Identity } from '../../security/identity.ts';
 import { type Caller, callerOf, type DoorName } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { Service } from '../../service/service.ts';
-import type { ByteStream } from '../../streams/byte_stream.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeGetResponse } from '../../wire/client/client_codec.ts';
 import {

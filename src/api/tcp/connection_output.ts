@@ -8,7 +8,7 @@
  * - Bytes are charged to the response budget until the OS accepts them or the connection closes.
  */
 
-import type { ByteStream } from '../../streams/byte_stream.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
 

@@ -10,13 +10,13 @@
  *   open.
  */
 
-import type { DoorConfig, Limits } from '../../config.ts';
-import { KvError } from '../../errors.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
+import type { ByteStream, Listen, StreamListener } from '../../foundation/streams/byte_stream.ts';
+import { listenTcp } from '../../foundation/streams/net_streams.ts';
 import type { DoorName } from '../../service/caller.ts';
 import type { Service } from '../../service/service.ts';
-import type { ByteStream, Listen, StreamListener } from '../../streams/byte_stream.ts';
-import { listenTcp } from '../../streams/net_streams.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { encodeError } from '../../wire/error_codec.ts';

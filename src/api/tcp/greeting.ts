@@ -1,8 +1,9 @@
 /**
  * The TCP door's handshake: validates the client's HELLO and responds with the node's identity and limits.
  */
-import type { DoorConfig, Limits } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {

@@ -2,7 +2,7 @@
  * Decides, while a large frame arrives, whether its connection keeps it (request_budget.ts). A refused frame
  * is read to its end and dropped, so that the connection and its other requests go on.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import type { FrameReader } from '../../wire/client/client_frames.ts';
 import {

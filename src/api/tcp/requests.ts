@@ -3,13 +3,13 @@
  * key validation.
  */
 
-import { KvError } from '../../errors.ts';
 import { isWildcard, resolveWildcard } from '../../foundation/address.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { SPACE_USER } from '../../kv/model/keyspace.ts';
-import type { MaybePromise } from '../../record.ts';
-import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { CallOptions, ResponseMemory, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';

@@ -1,5 +1,5 @@
 /** Errors for responses that a connection cannot deliver, although the request was valid. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 export const slowReaderError = (): KvError =>
   new KvError('OVERLOADED', 'too many answers wait to be read by this client');

@@ -6,8 +6,8 @@
  * - At most one fetch is in flight, and none starts while the credit is used up or the output is full.
  * - A page never exceeds the frame size limit.
  */
-import { KvError } from '../../errors.ts';
-import { keyAfter } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { keyAfter } from '../../foundation/record.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { ByteReader } from '../../wire/bytes/varint.ts';
 import { readScan, writePage } from '../../wire/client/client_codec.ts';

@@ -7,7 +7,7 @@
  *   chunk is buffered.
  * - The snapshot is released when the client disconnects or cancels.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';

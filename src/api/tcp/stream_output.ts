@@ -1,9 +1,9 @@
 /** The interfaces between a connection of the TCP door and its streams. */
 
-import type { KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
-import type { Identity } from '../../security/identity.ts';
+import type { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { Caller } from '../../service/caller.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import type { ByteWriter } from '../../wire/bytes/varint.ts';
 import type { WatchBatch } from '../../wire/messages/messages.ts';

@@ -8,7 +8,7 @@
  *   here.
  * - A batch larger than `PART_BYTES` is split across frames.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { WatchHandle } from '../../service/service.ts';
 import type { ByteReader } from '../../wire/bytes/varint.ts';
 import { readWatch, writeBatch } from '../../wire/client/client_codec.ts';

@@ -21,7 +21,7 @@
  * - Names within a folder sort by log index.
  * - Snapshot parts can be numerous, so they have their own prefix and stay out of other listings.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 /** Sixteen digits hold every safe integer. */
 const INDEX_DIGITS = 16;

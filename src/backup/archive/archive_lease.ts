@@ -9,8 +9,8 @@
  * renews. Objects that it wrote meanwhile carry its old term in their names, so they overwrite nothing.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
-import type { Clock } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { LEASES, leaseName, parseLeaseTerm } from './archive_format.ts';
 import { type ArchiveTarget, deleteIfAllowed } from './archive_target.ts';
 import { encodeChecked, readChecked } from './checked_json.ts';

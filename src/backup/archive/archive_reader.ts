@@ -11,7 +11,7 @@
  * - Nothing is skipped. A missing object, a gap or term mismatch in the log, or any corruption throws an
  *   error that names the object.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Entry } from '../../raft/types.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import {

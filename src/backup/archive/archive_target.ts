@@ -8,7 +8,7 @@
  * - Calls reject with a KvError that names the object: UNAVAILABLE or TIMEOUT (both retryable), NO_SPACE,
  *   PERMISSION_DENIED, INVALID_ARGUMENT, CANCELLED, or CORRUPT if the disk cannot read it.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 export interface ArchiveObject {
   readonly name: string;

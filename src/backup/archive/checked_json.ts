@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto';
 import type * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { ArchiveTarget } from './archive_target.ts';
 
 const digestOf = (value: object): string => createHash('sha256').update(JSON.stringify(value)).digest('hex');

@@ -5,7 +5,7 @@
  */
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 

@@ -4,8 +4,8 @@
  * Invariant: a marker expires after `READER_MARK_TTL_MS` and is renewed until it is released, so a killed
  * restore does not block retention for long.
  */
-import { KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import { type ArchivedSnapshot, readerName } from './archive_format.ts';
 import { type ArchiveTarget, deleteIfAllowed } from './archive_target.ts';
 

@@ -7,7 +7,7 @@
  * - The plan never chooses between unrelated histories, and a gap in one generation is never filled from
  *   another.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { ArchivedSnapshot, LogSegment } from './archive_format.ts';
 import {
   type ArchivedGeneration,

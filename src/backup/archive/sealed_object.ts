@@ -16,8 +16,8 @@
 import { createCipheriv, createDecipheriv, createHash } from 'node:crypto';
 import { promisify } from 'node:util';
 import { gunzip, gzip } from 'node:zlib';
-import { KvError, messageOf } from '../../errors.ts';
-import type { Random } from '../../ports.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Random } from '../../foundation/ports.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { damagedObject } from './archive_format.ts';
 import { type EncryptionKey, KEY_ID_BYTES } from './encryption_key.ts';

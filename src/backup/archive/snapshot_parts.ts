@@ -5,7 +5,7 @@
  * on its own.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type ArchivedSnapshot, damagedObject, partsFolder, snapshotName } from './archive_format.ts';
 
 const nonNegativeInt = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);

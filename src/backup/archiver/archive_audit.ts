@@ -8,7 +8,7 @@
  * - On average a round reads at most its share of `rereadBytesPerDay`, in at most `ROUND_OBJECTS` objects.
  * - A damaged object gets a marker and is never deleted before its time.
  */
-import type { Clock } from '../../ports.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import {
   type ArchivedSnapshot,
   damageMarkerName,

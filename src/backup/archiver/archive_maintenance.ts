@@ -7,9 +7,9 @@
  * - A snapshot counts only if it belongs to the history of its generation.
  * - A job that fails does not keep the others from running.
  */
-import { KvError, messageOf } from '../../errors.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import { EMPTY_LINEAGE } from '../../wire/messages/lineage.ts';
 import {
   type ArchivedSnapshot,

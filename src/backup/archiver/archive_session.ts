@@ -10,7 +10,7 @@
  * - No page is accepted without proof that it continues the generation (history_anchor.ts). Any other history
  *   gets a new generation.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import type { ArchiveProgress } from '../archive/archive_lease.ts';
 import type { ArchivePoint } from '../archive/coverage.ts';

@@ -6,8 +6,8 @@
  *   writes.
  * - An unreachable target or cluster is retried until the signal aborts.
  */
-import { KvError, messageOf } from '../../errors.ts';
-import type { TimerHandle } from '../../ports.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { TimerHandle } from '../../foundation/ports.ts';
 import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
 import { parseGeneration } from '../archive/archive_format.ts';
 import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';

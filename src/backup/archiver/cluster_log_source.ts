@@ -9,7 +9,7 @@ import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { snapshotOfCluster } from '../../client/cluster/cluster_snapshot.ts';
 import { plainCall } from '../../client/cluster/plain_call.ts';
 import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { readStatuses } from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {

@@ -7,7 +7,7 @@
  * - A term is in the record before its entries are in the archive.
  * - `end` never moves back, even while lost entries are fetched again.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { EMPTY_LINEAGE, type Lineage, lineageUpTo } from '../../wire/messages/lineage.ts';
 import { generationOf, isDamage, segmentName, snapshotName } from '../archive/archive_format.ts';
 import { ArchiveReader, type ListedArchive, readArchive } from '../archive/archive_reader.ts';

@@ -1,5 +1,5 @@
 /** Sleeps for `ms`, or until the signal aborts. */
-import type { Ports, TimerHandle } from '../../ports.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 
 export async function pause(
   { timers }: Pick<Ports, 'timers'>,

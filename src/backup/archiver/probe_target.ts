@@ -1,6 +1,6 @@
 /** Checks at startup that a target supports writing, reading, listing, deleting and conditional writes. */
-import { KvError } from '../../errors.ts';
-import type { Random } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Random } from '../../foundation/ports.ts';
 import { type ArchiveTarget, deleteIfAllowed } from '../archive/archive_target.ts';
 
 export interface TargetCapabilities {

@@ -7,9 +7,9 @@
  *   snapshot is therefore restorable.
  * - At most two parts are in memory.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { AppliedState } from '../../foundation/record.ts';
 import { decodeNodeState } from '../../node/node_state.ts';
-import type { AppliedState } from '../../record.ts';
 import {
   CRC_BYTES,
   decodeHeader,

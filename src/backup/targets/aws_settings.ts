@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 
 export type Environment = Readonly<Record<string, string | undefined>>;

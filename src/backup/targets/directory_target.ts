@@ -10,8 +10,8 @@
  */
 import { type FileHandle, link, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { type ErrorCode, KvError, messageOf } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import { damagedObject, LEASES } from '../archive/archive_format.ts';
 import {
   type ArchiveObject,

@@ -3,8 +3,8 @@ import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { buffer } from 'node:stream/consumers';
 import { AwsV4Signer } from 'aws4fetch';
-import { messageOf } from '../../errors.ts';
-import type { Timers } from '../../ports.ts';
+import { messageOf } from '../../foundation/errors.ts';
+import type { Timers } from '../../foundation/ports.ts';
 
 export interface HttpRequest {
   readonly method: string;

@@ -1,8 +1,8 @@
 /** Opens the backup target that `--to` names: a directory or `s3://BUCKET/PREFIX`. */
 import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { ArchiveTarget } from '../archive/archive_target.ts';
 import type { Environment } from './aws_settings.ts';
 import { DirectoryTarget } from './directory_target.ts';

@@ -8,7 +8,7 @@
  * - Secrets never appear in messages.
  * - Temporary credentials are refreshed in the background, and used until they expire.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
 import {
   type Environment,

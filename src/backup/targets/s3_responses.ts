@@ -1,5 +1,5 @@
 /** Parses the XML of S3 listing and error responses. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { ArchiveObject } from '../archive/archive_target.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
 

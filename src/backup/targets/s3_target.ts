@@ -8,8 +8,8 @@
  */
 import { createHash, getFips } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
-import { KvError, messageOf } from '../../errors.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
 import { authoritiesOf, awsHost, type Environment, endpointOf, regionOf } from './aws_settings.ts';

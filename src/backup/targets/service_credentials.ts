@@ -5,9 +5,9 @@
 import { exec } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import * as z from 'zod';
-import { KvError, messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
-import type { Clock } from '../../ports.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
 import { awsHost, type Environment, envValue, regionOf } from './aws_settings.ts';
 import { type HttpRequest, type HttpResponse, type S3Credentials, signRequest } from './http_exchange.ts';

@@ -8,11 +8,11 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import type { Command } from 'commander';
-import type { ChainedRecord } from '../../audit/chain.ts';
-import type { RecordPosition, VerifyResult } from '../../audit/verify_log.ts';
-import { KvError, messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
-import { escapeJson, oneLine } from '../../observability/text_lines.ts';
+import type { ChainedRecord } from '../../security/audit/chain.ts';
+import type { RecordPosition, VerifyResult } from '../../security/audit/verify_log.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 import { signingFiles } from '../certificates/folder_layout.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
@@ -79,9 +79,9 @@ export function addAuditCommands(program: Command): void {
     .argument('<directory>', 'the folder of the log')
     .action(async (directory: string) => {
       const [{ readHead }, { NodeDisk }, { headText }] = await Promise.all([
-        import('../../audit/log_files.ts'),
+        import('../../security/audit/log_files.ts'),
         import('../../storage/disk/node_disk.ts'),
-        import('../../audit/chain.ts'),
+        import('../../security/audit/chain.ts'),
       ]);
       const head = await readHead(new NodeDisk(), directory).catch((error) =>
         Promise.reject(toUserError(error)),
@@ -142,8 +142,8 @@ function keysOfFolder(globals: GlobalOptions): string[] {
 
 async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResult> {
   const [{ verifyLog }, { HeadVerifier }, { NodeDisk }] = await Promise.all([
-    import('../../audit/verify_log.ts'),
-    import('../../audit/head_keys.ts'),
+    import('../../security/audit/verify_log.ts'),
+    import('../../security/audit/head_keys.ts'),
     import('../../storage/disk/node_disk.ts'),
   ]);
   const keys = flags.key.map((file) => new HeadVerifier(readKey(file), file));

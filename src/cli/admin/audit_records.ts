@@ -1,6 +1,6 @@
 /** Filters audit log records and formats them for display. */
-import { isDenial } from '../../audit/denials.ts';
-import { type LogLine, logLines } from '../../audit/log_lines.ts';
+import { isDenial } from '../../security/audit/denials.ts';
+import { type LogLine, logLines } from '../../security/audit/log_lines.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 
 /** The record fields from docs/formats/audit.md. They are typed `unknown` because the file is untrusted. */

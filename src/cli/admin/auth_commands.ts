@@ -2,8 +2,8 @@
 
 import type { Command } from 'commander';
 import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
-import { KvError } from '../../errors.ts';
-import { oneLine } from '../../observability/text_lines.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { ACTIONS, type AdminAction, parseAction } from '../../wire/commands/actions.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { askPassword, canPrompt } from '../terminal/ask_password.ts';

@@ -7,10 +7,10 @@
 
 import { closeSync, fstatSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
-import { isError, KvError, messageOf } from '../../errors.ts';
+import { isError, KvError, messageOf } from '../../foundation/errors.ts';
+import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
-import type { CheckResult } from '../../history/check_result.ts';
-import { oneLine } from '../../observability/text_lines.ts';
+import type { CheckResult } from '../../sim/history/check_result.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 
@@ -69,11 +69,11 @@ async function checkHistoryFile(file: string, flags: Flags, json: boolean): Prom
     { pictureHtml },
     { MODEL_NAMES },
   ] = await Promise.all([
-    import('../../history/linearizability.ts'),
-    import('../../history/model/history.ts'),
-    import('../../history/report.ts'),
-    import('../../history/html_diagram.ts'),
-    import('../../history/model/models.ts'),
+    import('../../sim/history/linearizability.ts'),
+    import('../../sim/history/model/history.ts'),
+    import('../../sim/history/report.ts'),
+    import('../../sim/history/html_diagram.ts'),
+    import('../../sim/history/model/models.ts'),
   ]);
   if (flags.model !== undefined && !MODEL_NAMES.includes(flags.model))
     throw new KvError('INVALID_ARGUMENT', `--model is ${flags.model}, allowed: ${MODEL_NAMES.join(', ')}`);

@@ -1,8 +1,8 @@
 /** `kvorum status`, `member ...` and `move-leader`: inspect and reconfigure a cluster. */
 
 import type { Command } from 'commander';
-import { KvError } from '../../errors.ts';
-import { oneLine } from '../../observability/text_lines.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';

@@ -4,7 +4,7 @@
  * Invariant: a new root has no password, but only once the caller's certificate has been seen to act as root.
  */
 import { randomUUID } from 'node:crypto';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { ROOT } from '../../kv/model/auth_types.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 

@@ -1,7 +1,7 @@
 /** The maintenance commands `kvorum compact`, `hash` and `alarm`. */
 import type { Command } from 'commander';
 import type { AlarmOf, StoreAlarm } from '../../client/types/maintenance_types.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 

@@ -4,7 +4,7 @@
  */
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';

@@ -1,8 +1,8 @@
 /** Serves a running archiver's progress at `GET /metrics`. With `?ready`, the status is a readiness probe. */
 import { createServer } from 'node:http';
 import type { Archiver } from '../../backup/archiver/archiver.ts';
-import { KvError } from '../../errors.ts';
-import { addressSchema } from '../../settings/config_schema.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { addressSchema } from '../../foundation/settings/config_schema.ts';
 
 type Row = readonly [name: string, help: string, value: number];
 type ArchiverView = Pick<Archiver, 'state' | 'progress' | 'problem' | 'damageCount'>;

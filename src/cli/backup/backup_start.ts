@@ -40,7 +40,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
       import('../../backup/archiver/archiver.ts'),
       import('../../backup/archiver/cluster_log_source.ts'),
       import('../../client/cluster/cluster_client.ts'),
-      import('../../observability/pino_logger.ts'),
+      import('../../foundation/observability/pino_logger.ts'),
     ]);
   const { target, key, ports } = await openArchive(flags, true);
   const targetId = createHash('sha256').update(target.displayName).digest('hex').slice(0, 16);

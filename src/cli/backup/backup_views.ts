@@ -8,9 +8,9 @@ import { type ArchivePoint, pointOf, type RestorableRange } from '../../backup/a
 import { healthOf } from '../../backup/archive_health.ts';
 import { pruneArchive } from '../../backup/archiver/prune_archive.ts';
 import { verifyArchive } from '../../backup/verify_archive.ts';
-import { KvError } from '../../errors.ts';
 import { formatDuration, parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
-import { oneLine } from '../../observability/text_lines.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
 

@@ -21,9 +21,9 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { pemBlocks, pemOf } from '../../certificates/pem.ts';
-import { KvError, messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { pemBlocks, pemOf } from '../../security/certificates/pem.ts';
 import { fileToReplace, inheritAccess } from '../terminal/replaced_file.ts';
 import { onSignals } from '../terminal/signals.ts';
 

@@ -9,22 +9,22 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { hostname } from 'node:os';
 import { basename, join } from 'node:path';
+import { isNatsName } from '../../foundation/address.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import {
   type CertificateAndKey,
   type CertificateOptions,
   issueCertificate,
   makeAuthority,
-} from '../../certificates/authority.ts';
-import { alternativeNames, isHost, namesOf } from '../../certificates/names.ts';
-import { pemBlocks } from '../../certificates/pem.ts';
+} from '../../security/certificates/authority.ts';
+import { alternativeNames, isHost, namesOf } from '../../security/certificates/names.ts';
+import { pemBlocks } from '../../security/certificates/pem.ts';
 import {
   CRL_FILE_NAME,
   CRL_PEM_LABEL,
   issueRevocationList,
   readRevocationList,
-} from '../../certificates/revocation_list.ts';
-import { KvError, messageOf } from '../../errors.ts';
-import { isNatsName } from '../../foundation/address.ts';
+} from '../../security/certificates/revocation_list.ts';
 import { COMMAND_NAME } from '../command_name.ts';
 import { note } from '../terminal/output.ts';
 import { makeFolder, type NewFile, readBytes, readCertificate, writeFiles } from './certificate_files.ts';

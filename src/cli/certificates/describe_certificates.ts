@@ -1,9 +1,9 @@
 /** Describes certificates and revocation lists for text and JSON output. */
 import { X509Certificate } from 'node:crypto';
-import { namesOf } from '../../certificates/names.ts';
-import { OID } from '../../certificates/object_ids.ts';
-import { CRL_PEM_LABEL, readRevocationList } from '../../certificates/revocation_list.ts';
-import { KvError, messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import { namesOf } from '../../security/certificates/names.ts';
+import { OID } from '../../security/certificates/object_ids.ts';
+import { CRL_PEM_LABEL, readRevocationList } from '../../security/certificates/revocation_list.ts';
 import { readBlocks } from './certificate_files.ts';
 
 const DAY_MS = 86_400_000;

@@ -1,6 +1,7 @@
 /** Parses and formats numeric settings with units, such as `64MB`, `5s` or `10000`. */
-import { KvError } from '../../errors.ts';
+
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
 const SIZE_POWERS = { k: 1, m: 2, g: 3, t: 4 } as const;

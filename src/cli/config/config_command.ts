@@ -2,7 +2,7 @@
  * `kvorum config`: validates a config file, prints the effective settings and documents the available ones.
  */
 import type { Command } from 'commander';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { print, printJson } from '../terminal/output.ts';
 import { readSettings, type SettingOptions, withSettingOptions } from './setting_options.ts';

@@ -15,7 +15,7 @@ import {
   printParseErrorCode,
 } from 'jsonc-parser';
 import { isMap, isPair, isScalar, LineCounter, parseDocument } from 'yaml';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { SettingsSource } from './settings_source.ts';

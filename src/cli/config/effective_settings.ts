@@ -7,10 +7,10 @@
  * - An error names the source of the setting.
  */
 
-import { type Config, type ConfigInput, parseConfig } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
-import { FORMER_SECTION, SECTION, withCurrentSections } from '../../settings/renamed_section.ts';
+import { type Config, type ConfigInput, parseConfig } from '../../foundation/settings/config.ts';
+import { FORMER_SECTION, SECTION, withCurrentSections } from '../../foundation/settings/renamed_section.ts';
 import { processMemory } from '../../storage/process_memory.ts';
 import { parseAmount } from './amounts.ts';
 import { knownSettings } from './known_settings.ts';

@@ -4,10 +4,10 @@
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Config } from '../../config.ts';
-import { KvError } from '../../errors.ts';
 import { isWildcard, parseAddress } from '../../foundation/address.ts';
-import { type Founders, withOwnId } from '../../server/founders.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Config } from '../../foundation/settings/config.ts';
+import { type Founders, withOwnId } from '../../wiring/server/founders.ts';
 import { isForHost, kvorumNameOf } from '../certificates/certificate_folder.ts';
 import {
   authorityFiles,

@@ -1,6 +1,6 @@
 /** Metadata about each setting, used to parse and display settings as text. */
 import * as z from 'zod';
-import { configSchema } from '../../settings/config_schema.ts';
+import { configSchema } from '../../foundation/settings/config_schema.ts';
 
 export interface KnownSetting {
   readonly section: string;

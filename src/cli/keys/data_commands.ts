@@ -2,8 +2,8 @@
 
 import type { Command } from 'commander';
 import type { Store, WatchOptions } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import {
   deleteAliases,

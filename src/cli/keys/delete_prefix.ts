@@ -3,7 +3,7 @@
  * batches.
  */
 import type { Store } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 const INITIAL_BATCH_KEYS = 10_000;
 

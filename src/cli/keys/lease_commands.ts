@@ -3,8 +3,8 @@
  */
 
 import type { Command } from 'commander';
-import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { leaseFromText, leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { displayBytes, displayKey, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';

@@ -6,7 +6,7 @@
  */
 import type { Command } from 'commander';
 import type { CountOptions, Key, KeyEntry, RangeView, Store } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { note, parseKeyArgument, print, printJson } from '../terminal/output.ts';
 import { printEntries } from './entry_format.ts';

@@ -1,7 +1,7 @@
 /** Flags shared by all read commands: the consistency level, and the revision or time to read at. */
 import type { Command } from 'commander';
 import type { ReadCallOptions, Store } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { parseReadTimeMs } from '../../wire/read_time.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { storeClockOffsetMs } from '../store_time.ts';

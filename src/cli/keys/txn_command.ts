@@ -1,7 +1,7 @@
 /** `kvorum txn`: runs a transaction given as command-line arguments. See txn_parser.ts for the syntax. */
 import type { Command } from 'commander';
 import type { KeyEntry, TxnOperationResult } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, print, printJson } from '../terminal/output.ts';
 import { entryJson, entryLine } from './entry_format.ts';

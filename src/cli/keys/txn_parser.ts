@@ -26,8 +26,8 @@ import type {
   TxnCompare,
   TxnOperation,
 } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { leaseFromText } from '../../wire/commands/lease_codec.ts';
 import { positiveInteger } from '../endpoints.ts';
 import { parseKeyArgument } from '../terminal/output.ts';

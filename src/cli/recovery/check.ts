@@ -5,7 +5,7 @@
  * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */
 import type { Command } from 'commander';
-import { KvError, messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson } from '../terminal/output.ts';

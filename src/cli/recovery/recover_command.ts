@@ -4,7 +4,7 @@
  */
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Survivor } from '../../node/offline/survivor.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { isConfirmed } from '../terminal/confirm.ts';

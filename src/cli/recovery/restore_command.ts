@@ -4,7 +4,7 @@
  */
 import { resolve } from 'node:path';
 import { type Command, Option } from 'commander';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { ReplayTarget } from '../../node/offline/replay.ts';
 import type { NewDirectoryOptions } from '../../node/offline/restore.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
@@ -138,9 +138,9 @@ async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOption
     await Promise.all([
       import('../../node/offline/raised_revision.ts'),
       import('../../storage/disk/node_disk.ts'),
-      import('../../config.ts'),
+      import('../../foundation/settings/config.ts'),
       import('../../real_ports.ts'),
-      import('../../server/founders.ts'),
+      import('../../wiring/server/founders.ts'),
     ]);
   const { bumpRevision, cluster, data = '', listen, peerListen, tree, id = '1' } = flags;
   const members =

@@ -1,5 +1,5 @@
 /** Asks for confirmation before an irreversible action. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { canPrompt } from './ask_password.ts';
 import { signalExitStatus } from './signals.ts';
 

@@ -2,7 +2,7 @@
  * Chooses the remedy to print under an error, by its cause and the command. The remedy of the error code
  * (error_guide.ts) is the fallback: it assumes that a client has called a node.
  */
-import { type ErrorCode, KvError } from '../../errors.ts';
+import { type ErrorCode, KvError } from '../../foundation/errors.ts';
 import { ERROR_GUIDE } from './error_guide.ts';
 
 /** Applies if all of its conditions hold. Without `advice`, the message is enough. */

@@ -1,5 +1,5 @@
 /** The meaning of and remedy for each error code, used in CLI messages and docs/errors.md. */
-import type { ErrorCode } from '../../errors.ts';
+import type { ErrorCode } from '../../foundation/errors.ts';
 
 export interface ErrorAdvice {
   readonly means: string;

@@ -2,7 +2,7 @@
  * Generates docs/errors.md from the error codes and their guide. `npm run docs` writes the page, and a test
  * checks that it is current.
  */
-import { ERROR_CODES, type ErrorCode } from '../../errors.ts';
+import { ERROR_CODES, type ErrorCode } from '../../foundation/errors.ts';
 import { ERROR_GUIDE } from './error_guide.ts';
 import { markdownTable } from './markdown_table.ts';
 

@@ -10,10 +10,10 @@
  *   (txn).
  */
 
-import { isError, KvError } from '../../errors.ts';
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
-import { escapeJson, oneLine } from '../../observability/text_lines.ts';
-import { withoutCredentials } from '../../settings/hidden_credentials.ts';
+import { isError, KvError } from '../../foundation/errors.ts';
+import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
+import { withoutCredentials } from '../../foundation/settings/hidden_credentials.ts';
 import { adviceFor } from './error_advice.ts';
 
 /** Every command that removes something accepts all of these aliases. */

@@ -2,7 +2,7 @@
  * Reports the progress of long-running work as one stderr line per second, which also reads well in a log
  * file.
  */
-import type { Clock } from '../../ports.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { note } from './output.ts';
 
 const REPORT_INTERVAL_MS = 1_000;

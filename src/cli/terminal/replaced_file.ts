@@ -4,7 +4,7 @@
  */
 import { chmodSync, chownSync, lstatSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 /**
  * Returns the path that a new file must be renamed to. Follows links, also to a file that does not exist yet.

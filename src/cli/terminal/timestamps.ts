@@ -3,8 +3,8 @@
  * ago`, `now`, or Unix milliseconds.
  */
 
-import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 const DATE =
   /^(?:(\d{4})-(\d{1,2})-(\d{1,2})(?:[t\s]+|$))?(?:(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,](\d{1,3})\d*)?)?)?\s*(z|utc|gmt|[+-]\d{2}(?::?\d{2})?)?$/i;

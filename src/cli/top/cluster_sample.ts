@@ -1,6 +1,6 @@
 /** Samples the cluster's status for `kvorum top`, and computes rates from two consecutive samples. */
 import type { AdminClient } from '../../client/cluster/admin.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import {
   type ActivityKind,
   activityCount,

@@ -2,8 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
-import { KvError } from '../../errors.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';

@@ -6,7 +6,7 @@
  * - Untrusted text is escaped (text_width.ts).
  */
 
-import { oneLine } from '../../observability/text_lines.ts';
+import { oneLine } from '../../foundation/observability/text_lines.ts';
 import type { TopNode, TopView } from './cluster_sample.ts';
 import { padTo, truncateTo, widthOf } from './text_width.ts';
 

@@ -3,12 +3,12 @@
  * definitely rejected.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { keyAfter } from '../../foundation/record.ts';
+import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
-import type { Ports } from '../../ports.ts';
-import { keyAfter } from '../../record.ts';
 import type { MemberAddresses } from '../../service/service.ts';
-import type { Dial } from '../../streams/byte_stream.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readMembers, readStatus, readStatuses } from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';

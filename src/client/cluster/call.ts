@@ -6,8 +6,8 @@
  * - By default, a retryable attempt is limited to `ATTEMPT_TIMEOUT_MS` plus its transfer time on a slow link.
  *   A stuck node thus leaves time to try another.
  */
-import { KvError } from '../../errors.ts';
-import type { TraceContext } from '../../observability/tracing/tracer.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import { cancelled } from '../requests/deadline.ts';

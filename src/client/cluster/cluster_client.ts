@@ -8,9 +8,9 @@
  * - Calls and bytes in flight are bounded. Further calls queue up to `MAX_WAITING`, then fail as OVERLOADED.
  */
 
-import { KvError } from '../../errors.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
-import type { Dial } from '../../streams/byte_stream.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import { type Welcome, wireTimeoutMs } from '../../wire/client/client_codec.ts';

@@ -6,7 +6,7 @@
  * - The client switches nodes only before any data has arrived, because no two snapshots are byte-identical.
  * - A truncated stream always throws.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';

@@ -6,7 +6,7 @@
  *   after the last complete one.
  * - Buffered data is bounded by the flow-control credit.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readBatch, wireTimeoutMs, writeWatch } from '../../wire/client/client_codec.ts';

@@ -1,5 +1,5 @@
 /** Explains why a connection failed. A failure before the node's WELCOME often means a wrong port. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 
 const USE_CLIENT_PORT = "connect to a node's client port (server.clientListen, 7400 by default)";

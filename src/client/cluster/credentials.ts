@@ -9,8 +9,8 @@
  * - A rejected password is remembered, so calls fail instead of retrying until there is another.
  * - All calls rejected on one connection share a single reauthentication request.
  */
-import { KvError } from '../../errors.ts';
-import type { Clock } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { type Credentials, writeCredentials } from '../../wire/client/client_auth_codec.ts';
 import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';

@@ -13,9 +13,9 @@
  * - A connection whose node announced its shutdown is swept until its last call ends.
  */
 
-import { type ErrorCode, KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
-import type { Dial } from '../../streams/byte_stream.ts';
+import { type ErrorCode, KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import type { Lineage } from '../../wire/messages/lineage.ts';
 import type { MemberInfo, MembersResponse } from '../../wire/messages/messages.ts';

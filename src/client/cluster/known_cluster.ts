@@ -8,7 +8,7 @@
  * - A node that has not reached the newest known term is not used, because it cannot show that it belongs to
  *   the history.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Welcome } from '../../wire/client/client_codec.ts';
 import { EMPTY_LINEAGE, findFork, type Lineage, mergeLineages } from '../../wire/messages/lineage.ts';
 

@@ -1,8 +1,8 @@
 /**
  * Encodes a request frame, preceded by a TRACE frame if the request is traced and the node supports tracing.
  */
-import { KvError } from '../../errors.ts';
-import type { TraceContext } from '../../observability/tracing/tracer.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { ByteWriter } from '../../wire/bytes/varint.ts';
 import { type Welcome, writeTrace } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/client/client_frames.ts';

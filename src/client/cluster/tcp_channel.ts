@@ -7,9 +7,9 @@
  * - A watch delivers every batch once and in order across reconnects.
  * - Returned records are private copies.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { copyRecord, keyAfter } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import { copyRecord, keyAfter } from '../../record.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readGetResponse,

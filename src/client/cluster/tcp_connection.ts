@@ -9,11 +9,11 @@
  * - Attempt timeouts are suspended while a large frame is in transit in either direction.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
-import type { Ports } from '../../ports.ts';
-import type { ByteStream, Dial } from '../../streams/byte_stream.ts';
-import { dialTcp } from '../../streams/net_streams.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { ByteStream, Dial } from '../../foundation/streams/byte_stream.ts';
+import { dialTcp } from '../../foundation/streams/net_streams.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
 import { ByteReader } from '../../wire/bytes/varint.ts';
 import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client/client_codec.ts';

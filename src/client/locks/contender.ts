@@ -7,9 +7,9 @@
  * - The holder is notified of a loss before the store can grant the lock to another client, unless this
  *   process is paused. The fencing token covers that case.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
-import { AcquireAttempt } from '../../recipes/acquire_attempt.ts';
+import { AcquireAttempt } from '../recipes/acquire_attempt.ts';
 import {
   checkSignal,
   dequeue,
@@ -17,9 +17,9 @@ import {
   type LockQueue,
   type QueueEntry,
   waitForDeletion,
-} from '../../recipes/lock_queue.ts';
-import type { RecipeStore } from '../../recipes/recipe_store.ts';
-import { WaitDeadline } from '../../recipes/retry_backoff.ts';
+} from '../recipes/lock_queue.ts';
+import type { RecipeStore } from '../recipes/recipe_store.ts';
+import { WaitDeadline } from '../recipes/retry_backoff.ts';
 import { checkTtl } from '../requests/operations.ts';
 import type { LeaseClient, LeaseSource } from '../store_leases.ts';
 import type { KeptLease } from '../types/lease_types.ts';

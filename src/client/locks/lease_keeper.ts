@@ -8,9 +8,9 @@
  * - An unanswered renewal is retried while time remains.
  * - Nothing runs after the keeper is closed or the lease is lost.
  */
-import { KvError } from '../../errors.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
-import { MAX_TIMER_MS } from '../../recipes/retry_backoff.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import { MAX_TIMER_MS } from '../recipes/retry_backoff.ts';
 import type { LeaseCalls } from '../types/channel.ts';
 import type { KeptLease } from '../types/lease_types.ts';
 

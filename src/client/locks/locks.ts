@@ -1,16 +1,10 @@
 /** Implements the store's `lock` and `election` on top of a queue of contenders (recipes/lock_queue.ts). */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
-import {
-  checkSignal,
-  type LockQueue,
-  queueOf,
-  readQueueHead,
-  setEntryValue,
-} from '../../recipes/lock_queue.ts';
-import { observeLeader } from '../../recipes/observe.ts';
-import type { StoredRecord } from '../../record.ts';
+import { checkSignal, type LockQueue, queueOf, readQueueHead, setEntryValue } from '../recipes/lock_queue.ts';
+import { observeLeader } from '../recipes/observe.ts';
 import { storedKeyOf } from '../requests/key_range.ts';
 import { withDeferredError } from '../requests/known_options.ts';
 import { type EntryCodec, type StoreLimits, valueBytes } from '../requests/operations.ts';

@@ -6,10 +6,10 @@
  */
 
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
-import type { RecipeStore } from '../../recipes/recipe_store.ts';
-import { backoffOrThrow } from '../../recipes/retry_backoff.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
+import type { RecipeStore } from '../recipes/recipe_store.ts';
+import { backoffOrThrow } from '../recipes/retry_backoff.ts';
 import { unexpectedResult } from '../requests/unexpected_result.ts';
 import type { LeaseSource } from '../store_leases.ts';
 import type { CallOptions } from '../types/store_types.ts';

@@ -7,9 +7,9 @@
  * - A later abort or timeout rejects the caller's promise, but the operation keeps running.
  * - No listener or timer outlives the call.
  */
-import { KvError } from '../../errors.ts';
-import type { Timers } from '../../ports.ts';
-import type { MaybePromise } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Timers } from '../../foundation/ports.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import { cancelled } from './deadline.ts';
 

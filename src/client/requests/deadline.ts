@@ -1,6 +1,6 @@
 /** Bounds a wait with a deadline and an AbortSignal. */
-import { KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 
 export function cancelled(maybeApplied: boolean): KvError {
   return new KvError('CANCELLED', 'the call was cancelled by its signal', { maybeApplied });

@@ -5,9 +5,9 @@
  * - Results lie within the user key space and the size limits. Invalid input throws a descriptive KvError.
  * - An empty range is `undefined`.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { keyAfter } from '../../foundation/record.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
-import { keyAfter } from '../../record.ts';
 import type { Key, KeyBounds, KeySelection } from '../types/store_types.ts';
 
 export interface StoredRange {

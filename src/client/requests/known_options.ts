@@ -6,8 +6,9 @@
  * of a valid name. Callers may pass their own objects, so any other name only causes one process warning,
  * unless the store is strict.
  */
-import { invalidArgument, type KvError } from '../../errors.ts';
+
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
+import { invalidArgument, type KvError } from '../../foundation/errors.ts';
 import { synonymsOf } from './vocabulary.ts';
 
 export interface ValueRule {

@@ -6,10 +6,10 @@
  * - All input is validated before encoding, and a KvError describes any problem.
  * - Keys in a command are in stored form.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { DeleteOp, Operation, PutOp, TouchOp } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
-import { compareKeys, type StoredRecord } from '../../record.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
 import type { BatchOperation, Key, KeyEntry, PutOptions, Value } from '../types/store_types.ts';
 import { storedKeyOf } from './key_range.ts';

@@ -3,10 +3,10 @@
  *
  * Invariant: an empty range is still sent, because the response carries a revision.
  */
-import { invalidArgument } from '../../errors.ts';
+import { invalidArgument } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
 import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
-import type { StoredRecord } from '../../record.ts';
 import type { RangeRequest, ReadOptions } from '../../wire/messages/messages.ts';
 import type {
   Key,

@@ -1,5 +1,5 @@
 /** Decodes keys to strings for stores opened with `keys: 'utf8'`. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 
 export interface KeyForm {

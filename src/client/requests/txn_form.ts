@@ -5,7 +5,7 @@
  * - All input is validated before encoding, and a KvError describes any problem.
  * - Results are decoded against the request's operations. A mismatch throws PROTOCOL.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type {
   Compare,
   Operation,

@@ -1,5 +1,5 @@
 /** Turns a failed result, or a result of the wrong type, into an error. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 
 export function unexpectedResult(result: CommandResult): KvError {

@@ -6,7 +6,7 @@
  * - Delays stay short during a possible election, which takes under a second. They grow if a node is
  *   overloaded or an outage persists.
  */
-import type { KvError } from '../../errors.ts';
+import type { KvError } from '../../foundation/errors.ts';
 
 const FIRST_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 400;

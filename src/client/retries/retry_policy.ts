@@ -1,5 +1,5 @@
 /** Decides which errors another node, or the same node a little later, may not repeat. */
-import type { ErrorCode, KvError } from '../../errors.ts';
+import type { ErrorCode, KvError } from '../../foundation/errors.ts';
 
 const NODE_ERRORS: readonly ErrorCode[] = ['UNAVAILABLE', 'CLOSED', 'OVERLOADED', 'AUTH_STALE'];
 const CALL_ERRORS: readonly ErrorCode[] = [...NODE_ERRORS, 'NOT_LEADER', 'NO_LEADER', 'TIMEOUT'];

@@ -7,10 +7,10 @@
  * - A write waits for the start revisions requested before it, which it could otherwise overtake.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
-import type { Ports } from '../../ports.ts';
-import type { MaybePromise } from '../../record.ts';
 import { encodeCommand, encodePut } from '../../wire/commands/command_codec.ts';
 import { hasEmptyWriteId, withWriteId } from '../../wire/commands/write_id_stamp.ts';
 import { cancelled, waitUntil } from '../requests/deadline.ts';

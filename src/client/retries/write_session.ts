@@ -9,7 +9,7 @@
  *   results.
  * - A session is opened on the first write, and reopened after it expires.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { WriteId } from '../../kv/model/command.ts';
 
 export class WriteSession {

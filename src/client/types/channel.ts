@@ -2,10 +2,11 @@
  * The transport interface under the public store. A cluster client implements it over TCP (tcp_channel.ts),
  * and the embedded store calls the service directly.
  */
+
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
-import type { TraceContext } from '../../observability/tracing/tracer.ts';
-import type { MaybePromise } from '../../record.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
 import type {
   LeaseKeepAliveResponse,

@@ -8,7 +8,7 @@
  * - Item counts and total size are bounded.
  * - Stored data is copied and never aliases a command's buffer.
  */
-import { compareKeys } from '../../record.ts';
+import { compareKeys } from '../../foundation/record.ts';
 import {
   type AuthChange,
   type AuthLimits,

@@ -6,7 +6,7 @@
  *   a single range.
  * - An empty request range is never covered.
  */
-import { compareKeys, keyAfter } from '../../record.ts';
+import { compareKeys, keyAfter } from '../../foundation/record.ts';
 
 interface CoveredRange {
   readonly start: Uint8Array;

@@ -9,8 +9,8 @@
  * The encoding (wire/commands/command_codec.ts) is versioned, so new commands need no change to the log
  * format.
  */
-import type { ErrorCode } from '../../errors.ts';
-import type { StoredRecord } from '../../record.ts';
+import type { ErrorCode } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { AuthChange } from './auth_types.ts';
 import type { StateMachineLimits } from './limits.ts';
 import type { MaintenanceCommand, MaintenanceResult } from './maintenance_command.ts';

@@ -1,5 +1,5 @@
 /** Equality, hashing and range tests for keys as unsigned bytes. storage/record.ts defines their order. */
-import { compareKeys } from '../../record.ts';
+import { compareKeys } from '../../foundation/record.ts';
 
 export function equalKeys(a: Uint8Array, b: Uint8Array): boolean {
   const length = a.length;

@@ -10,7 +10,7 @@
  * (key_writer.ts).
  */
 
-import type { KeyRange } from '../../record.ts';
+import type { KeyRange } from '../../foundation/record.ts';
 import type { IndexRange } from '../../storage/engine/engine_port.ts';
 import { SPACE_SYSTEM } from './keyspace.ts';
 

@@ -1,5 +1,5 @@
 /** Size accounting for stored records. */
-import type { StoredRecord } from '../../record.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 
 export const EMPTY_BYTES: Uint8Array = new Uint8Array(0);
 

@@ -1,5 +1,5 @@
 /** The reason why a command is rejected. It is the same on every node. */
-import type { ErrorCode } from '../../errors.ts';
+import type { ErrorCode } from '../../foundation/errors.ts';
 
 export interface Refusal {
   readonly code: ErrorCode;

@@ -5,7 +5,7 @@
  * hold for every key. An empty range compares like a missing key.
  */
 
-import { compareKeys, liveRecord, type StoredRecord } from '../../record.ts';
+import { compareKeys, liveRecord, type StoredRecord } from '../../foundation/record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import type { Compare, CompareResult } from '../model/command.ts';
 import { walkRange } from './walk.ts';

@@ -9,7 +9,7 @@
  * - Returned records are copies.
  * - The buffer holds at most about twice `maxBytes` and twice the limit.
  */
-import { compareKeys, copyRecord, copyWithoutValue, type StoredRecord } from '../../record.ts';
+import { compareKeys, copyRecord, copyWithoutValue, type StoredRecord } from '../../foundation/record.ts';
 import type { RangeSelection, SortTarget } from '../model/command.ts';
 import { recordBytes } from '../model/records.ts';
 import { hasFilter, needsNoValues } from './range_selection.ts';

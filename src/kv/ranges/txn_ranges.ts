@@ -3,7 +3,7 @@
  * results.
  */
 
-import { compareKeys, keyAfter, liveRecord } from '../../record.ts';
+import { compareKeys, keyAfter, liveRecord } from '../../foundation/record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import type { PutOp, RangeOp, RangeResult } from '../model/command.ts';
 import { RECORD_OVERHEAD_BYTES } from '../model/records.ts';

@@ -1,6 +1,6 @@
 /** Iterates over the live keys of a range, holding only one page in memory at a time. */
 
-import { type KeyRange, keyAfter, type StoredRecord } from '../../record.ts';
+import { type KeyRange, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 
 const PAGE_BYTES = 1024 * 1024;

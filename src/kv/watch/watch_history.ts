@@ -10,7 +10,7 @@
  * - A revision is never split.
  * - The first revision is always included, even if it exceeds the budget.
  */
-import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../record.ts';
+import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/key_order.ts';
 import { recordBytes } from '../model/records.ts';

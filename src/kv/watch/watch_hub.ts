@@ -12,8 +12,8 @@
  * - Queued bytes are bounded per watcher and in total.
  * - Progress notifications never overtake events.
  */
-import { KvError } from '../../errors.ts';
-import { compareKeys } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { compareKeys } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/key_order.ts';
 import { EventQueue, eventBytes } from './event_queue.ts';

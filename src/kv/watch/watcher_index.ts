@@ -9,7 +9,7 @@
  * - Nodes are in heap order by priority and in search order by (start, id).
  * - `greatestEnd` is up to date in every node.
  */
-import { compareKeys } from '../../record.ts';
+import { compareKeys } from '../../foundation/record.ts';
 import { equalKeys, hashKey } from '../model/key_order.ts';
 
 export interface WatchedRange {

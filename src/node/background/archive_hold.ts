@@ -8,7 +8,7 @@
  * Invariant: the hold is released when the log exceeds `maxBytes` or the spare disk space. A stalled backup
  * thus takes at most half of the space that the store has left, and never stops writes.
  */
-import type { Clock } from '../../ports.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 
 /** An archiver that restarts within this time, even on another machine, resumes without a gap. */

@@ -10,7 +10,7 @@
  * - At most one leadership transfer is in progress.
  * - Without recent member statuses, the leader considers only its own disk.
  */
-import type { Clock } from '../../ports.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';

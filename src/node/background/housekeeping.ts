@@ -12,9 +12,10 @@
  *   snapshot.
  * - No entries are retained for absent followers on a single node or when disk space is low.
  */
-import type { StorageConfig } from '../../config.ts';
+
+import type { AppliedState } from '../../foundation/record.ts';
+import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
-import type { AppliedState } from '../../record.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Applier } from '../replication/applier.ts';
 

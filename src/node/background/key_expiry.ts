@@ -6,7 +6,7 @@
  * - Keys that apply skips, because they were rewritten or the clock went backwards, are rechecked in the next
  *   round.
  */
-import { isCorruptionError } from '../../errors.ts';
+import { isCorruptionError } from '../../foundation/errors.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';

@@ -11,10 +11,10 @@
  *   been full for `PIN_GRACE_MS`. Readers must not block recovery from a full disk.
  */
 
+import type { Clock } from '../../foundation/ports.ts';
 import { type CompactionRules, compactTarget, keepsAllHistory } from '../../kv/compaction.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Clock } from '../../ports.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';

@@ -7,7 +7,7 @@
  * - This node first leads for `MIN_TENURE_MS`, which limits how often leadership moves.
  * - The delay doubles after each failed attempt, because writes stall during a transfer.
  */
-import type { Clock } from '../../ports.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
 import { priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';

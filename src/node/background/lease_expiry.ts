@@ -9,11 +9,11 @@
  * - Only one round of proposals is in flight.
  * - Each lease's keys are deleted at a separate revision, unless they were attached during the proposal.
  */
-import { isCorruptionError } from '../../errors.ts';
+import { isCorruptionError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { Lease } from '../../kv/lease_table.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Clock } from '../../ports.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { checkReadable } from '../replication/preflight_reads.ts';

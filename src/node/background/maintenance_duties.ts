@@ -10,9 +10,9 @@
  * - Manually raised alarms are never changed.
  */
 
+import type { Clock } from '../../foundation/ports.ts';
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Clock } from '../../ports.ts';
 import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
 import type { ClusterSpace } from './cluster_space.ts';
 

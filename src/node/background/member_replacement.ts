@@ -14,10 +14,11 @@
  * - Only one replacement runs at a time.
  * - It is a single joint change (raft/membership.ts), so the number of voters never drops.
  */
-import type { MembershipConfig } from '../../config.ts';
-import { KvError, messageOf } from '../../errors.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Clock } from '../../ports.ts';
+
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Clock } from '../../foundation/ports.ts';
+import type { MembershipConfig } from '../../foundation/settings/config.ts';
 import type { Member, NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
 import type { MemberHealth } from '../../service/member_metrics.ts';
 import { isCaughtUp } from './caught_up.ts';

@@ -5,7 +5,7 @@
  * - At most one poll is in flight.
  * - Results older than `STALE_MS` are ignored.
  */
-import type { Clock } from '../../ports.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 const POLL_INTERVAL_MS = 1_000;

@@ -16,9 +16,9 @@
  * - Any step may fail and is retried.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { TimerHandle, Timers } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { TimerHandle, Timers } from '../../foundation/ports.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';

@@ -8,15 +8,15 @@
  * - A token is issued only for the user generation whose password was verified, or to renew such a token.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock, Random } from '../../foundation/ports.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import { type AuthChange, SECRET_BYTES } from '../../kv/model/auth_types.ts';
-import type { Clock, Random } from '../../ports.ts';
-import type { MaybePromise } from '../../record.ts';
-import { type Identity, INTERNAL_IDENTITY } from '../../security/identity.ts';
 import { isJwt, type JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { type Passwords, SALT_BYTES } from '../../security/passwords.ts';
 import { SlidingTokenCache } from '../../security/sliding_token_cache.ts';
 import { signToken } from '../../security/tokens.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { AuthService, CallOptions, LoginResult } from '../../service/service.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';

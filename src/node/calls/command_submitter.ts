@@ -6,14 +6,15 @@
  *
  * Invariant: when a call returns a promise, the caller leaves the command's bytes unchanged.
  */
-import type { Config } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { RaftCore } from '../../raft/types.ts';
-import type { MaybePromise } from '../../record.ts';
-import { type Identity, INTERNAL_IDENTITY } from '../../security/identity.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { maxCommandItems } from '../../wire/bytes/request_size.ts';

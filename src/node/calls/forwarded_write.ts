@@ -1,8 +1,8 @@
 /** Traces a forwarded write in a local span, as a child of the forwarding node's span. */
-import { outcomeCode } from '../../errors.ts';
+import { outcomeCode } from '../../foundation/errors.ts';
+import type { TraceContext, Tracer } from '../../foundation/observability/tracing/tracer.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import type { TraceContext, Tracer } from '../../observability/tracing/tracer.ts';
-import type { Clock } from '../../ports.ts';
 import type { CallOptions } from '../../service/service.ts';
 import { traceStages } from '../../service/trace_stages.ts';
 

@@ -6,12 +6,12 @@
  * session can retry it safely.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import type { TraceContext } from '../../observability/tracing/tracer.ts';
-import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
-import type { Identity } from '../../security/identity.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';

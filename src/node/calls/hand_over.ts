@@ -1,6 +1,6 @@
 /** Graceful shutdown step: transfers leadership and drains pending writes, both within a deadline. */
-import { KvError } from '../../errors.ts';
-import type { Logger } from '../../observability/logger.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Waiters } from '../waiters.ts';
 import type { Membership } from './membership.ts';
 

@@ -7,14 +7,14 @@
  * membership calls, and the receiver never forwards them again.
  */
 
-import type { Config } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { TraceContext, Tracer } from '../../foundation/observability/tracing/tracer.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { TraceContext, Tracer } from '../../observability/tracing/tracer.ts';
-import type { Ports } from '../../ports.ts';
 import type { Member, RaftCore } from '../../raft/types.ts';
-import type { MaybePromise, StoredRecord } from '../../record.ts';
 import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { type Passwords, ScryptPasswords } from '../../security/passwords.ts';
 import type { AdministrationCall } from '../../service/call_permissions.ts';

@@ -10,8 +10,8 @@
  * - At most `MAX_WAITING` keep-alives are pending.
  * - One command renews at most `MAX_BATCH` leases.
  */
-import { KvError } from '../../errors.ts';
-import type { Clock, Timers } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
 
 const BATCH_WINDOW_MS = 100;
 const MAX_BATCH = 10_000;

@@ -4,13 +4,13 @@
  * Invariant: a query sees everything that was committed before the call.
  */
 
-import type { Config } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { keyAfter } from '../../foundation/record.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import { keyOfLeaseRow, leaseRows } from '../../kv/model/lease_rows.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Ports } from '../../ports.ts';
 import type { RaftCore } from '../../raft/types.ts';
-import { keyAfter } from '../../record.ts';
 import type { CallOptions, LeaseService } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';

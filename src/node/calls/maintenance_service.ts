@@ -5,12 +5,12 @@
  */
 
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
 import type { CommandResult, PlainCommand } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Clock, Timers } from '../../ports.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import { throwIfFailed } from '../../service/failed_result.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';

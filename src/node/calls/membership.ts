@@ -6,10 +6,10 @@
  * REQUIRES: this node is leader. Other nodes forward these calls (kv_service.ts).
  */
 
-import { isAddress } from '../../config.ts';
-import { KvError } from '../../errors.ts';
 import { isLoopback, isPeerAddress, isWildcard, resolveWildcard } from '../../foundation/address.ts';
-import type { Clock } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
+import { isAddress } from '../../foundation/settings/config.ts';
 import type { ConfigurationChange, Member, NodeId, ProposeResult, RaftCore } from '../../raft/types.ts';
 import type { MemberAddresses } from '../../service/service.ts';
 import type {

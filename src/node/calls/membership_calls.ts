@@ -1,11 +1,11 @@
 /** Authorizes membership calls, then runs them locally on the leader or forwards them to it. */
 
-import { isAddress } from '../../config.ts';
-import { KvError } from '../../errors.ts';
 import { isPeerAddress, resolveWildcard } from '../../foundation/address.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { isAddress } from '../../foundation/settings/config.ts';
 import type { RaftCore } from '../../raft/types.ts';
-import type { Identity } from '../../security/identity.ts';
 import type { AdministrationCall } from '../../service/call_permissions.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, MemberAddresses } from '../../service/service.ts';
 import type { MemberAddRequest, MemberAddResponse, MembersResponse } from '../../wire/messages/messages.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';

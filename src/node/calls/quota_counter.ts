@@ -9,12 +9,13 @@
  * - At most one count runs at a time.
  * - It reads a single revision, which is pinned against automatic compaction.
  */
+
+import type { Timers } from '../../foundation/ports.ts';
+import { keyAfter } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Timers } from '../../ports.ts';
-import { keyAfter } from '../../record.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { PinnedRevisions } from '../replication/pinned_revisions.ts';

@@ -6,7 +6,7 @@
  * - A listing sees everything that was committed before the call.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { QuotaLimits } from '../../kv/model/quota_command.ts';
 import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';

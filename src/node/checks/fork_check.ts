@@ -8,8 +8,8 @@
  */
 import * as z from 'zod';
 import type { ForeignDial } from '../../../transports/transport.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Clock } from '../../ports.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { isSoleVoter, isVoter } from '../../raft/configuration.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { lineageSchema } from '../../wire/lineage_schema.ts';

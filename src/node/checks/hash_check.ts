@@ -11,12 +11,12 @@
  * - A peer that does not respond, or has compacted the revision, counts neither for nor against this node.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { Alarm } from '../../kv/model/maintenance_command.ts';
-import type { BoundedWarnings } from '../../observability/bounded_warnings.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { encodeJson } from '../../wire/peer_codec.ts';
 import { hashRange, type KeyHashOptions } from '../calls/reads/key_hash.ts';

@@ -17,9 +17,9 @@
  * - A sole voter skips the check.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Random, TimerHandle, Timers } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Random, TimerHandle, Timers } from '../../foundation/ports.ts';
 import { isVoter } from '../../raft/configuration.ts';
 import type { Configuration, NodeId, RaftCore } from '../../raft/types.ts';
 import {

@@ -6,7 +6,6 @@
  * warning with both addresses and the command to update them.
  */
 
-import { KvError } from '../../errors.ts';
 import {
   formatAddress,
   isSameAddress,
@@ -15,10 +14,11 @@ import {
   parseAddress,
   splitPeerAddress,
 } from '../../foundation/address.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { Member } from '../../raft/types.ts';
-import { INTERNAL_IDENTITY } from '../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { Service } from '../../service/service.ts';
 import type { MemberAddRequest } from '../../wire/messages/messages.ts';
 import type { KvorumNode } from '../node.ts';

@@ -13,9 +13,9 @@
  * - The file is replaced atomically, so a crash leaves the old or the new version.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { AppliedState } from '../../foundation/record.ts';
 import type { Configuration } from '../../raft/types.ts';
-import type { AppliedState } from '../../record.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { isNoSpace } from '../../storage/log/segments/storage_failure.ts';

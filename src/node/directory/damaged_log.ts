@@ -5,7 +5,7 @@
  * it had them, because its peers may rely on them. A single node has no such obligations, but also no replica
  * of its data.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { readAppliedStateBackup } from './applied_state_backup.ts';

@@ -15,10 +15,10 @@
  * - Nothing is modified unless the node can then start.
  * - After a crash at any point, the next start makes the same decision.
  */
-import { isCorruptionError, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { AppliedState } from '../../foundation/record.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_CONFIGURATION } from '../../raft/types.ts';
-import type { AppliedState } from '../../record.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';

@@ -19,7 +19,7 @@
  * - An error on the file costs only the reserve and never fails the store.
  * - After a crash at any point, the store accepts writes if there is space.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';

@@ -15,8 +15,8 @@
  *   stay in memory until a later write succeeds, because the node must be able to start and free space.
  */
 import * as z from 'zod';
-import { KvError, messageOf } from '../../errors.ts';
-import type { Random } from '../../ports.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Random } from '../../foundation/ports.ts';
 import { wasRemoved } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';

@@ -1,7 +1,7 @@
 /** Cluster bootstrap: builds the initial membership and the cluster ID. */
 import { createHash } from 'node:crypto';
-import { KvError } from '../../errors.ts';
-import type { Random } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Random } from '../../foundation/ports.ts';
 import type { Configuration, Member } from '../../raft/types.ts';
 import type { Identity } from './identity.ts';
 

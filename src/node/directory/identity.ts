@@ -11,7 +11,7 @@
  * Invariant: a directory with a log but no node.json is rejected.
  */
 import * as z from 'zod';
-import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
+import { type ErrorCode, KvError, messageOf } from '../../foundation/errors.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';

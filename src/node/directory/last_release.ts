@@ -10,7 +10,7 @@
  * - A directory without the file was created by release 0.1.0.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { VERSION } from '../../foundation/version.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { SUPPORTED_LEVEL } from '../upgrade/features.ts';

@@ -8,9 +8,9 @@
  * - Writes run in the background and never delay applying.
  */
 import * as z from 'zod';
-import { messageOf } from '../../errors.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Clock } from '../../ports.ts';
+import { messageOf } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { Entry, RaftLog } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { lineageSchema } from '../../wire/lineage_schema.ts';

@@ -19,13 +19,13 @@
  * - A gap between the tree and the start of the log is repaired from a peer, or fails the open.
  */
 
-import type { Config } from '../../config.ts';
-import { isCorruptionError, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { AppliedState } from '../../foundation/record.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import { StateMachine } from '../../kv/state_machine.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Ports } from '../../ports.ts';
 import type { Configuration } from '../../raft/types.ts';
-import type { AppliedState } from '../../record.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';

@@ -1,5 +1,5 @@
 /** Maps disk errors to the errors that callers see. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 
 /** Converts a DiskError to a KvError. Returns other errors unchanged. */

@@ -1,6 +1,7 @@
 /** Creates the Raft log for a new cluster that starts from existing state. */
-import type { StorageConfig } from '../../config.ts';
-import type { Ports } from '../../ports.ts';
+
+import type { Ports } from '../../foundation/ports.ts';
+import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 

@@ -5,8 +5,8 @@
  * - The check modifies nothing.
  * - It reports every corruption with its file and offset, not only the first.
  */
-import { isCorruptionError, KvError, messageOf } from '../../errors.ts';
-import type { KeyRange } from '../../record.ts';
+import { isCorruptionError, KvError, messageOf } from '../../foundation/errors.ts';
+import type { KeyRange } from '../../foundation/record.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { verifyLog } from '../../storage/log/recovery/verify.ts';
 import { openSnapshot, verifySnapshot } from '../../storage/snapshot/snapshot_reader.ts';

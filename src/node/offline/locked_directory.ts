@@ -1,5 +1,5 @@
 /** Locks a stopped node's data directory for an offline command. */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { asStorageError } from '../directory/storage_error.ts';
 

@@ -10,7 +10,7 @@
  *   last case the restore can be repeated.
  * - A failure leaves the directory as empty, or as unusable, as it was.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';

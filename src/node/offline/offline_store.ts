@@ -11,14 +11,15 @@
  * - The memtables bound memory use.
  * - A full disk fails with NO_SPACE, whereas a node would wait for free space.
  */
-import type { Config } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { AppliedState, MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import type { ApplyContext, CommandResult } from '../../kv/model/command.ts';
 import { type KvState, StateMachine } from '../../kv/state_machine.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } from '../../raft/types.ts';
-import type { AppliedState, MaybePromise, StoredRecord } from '../../record.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';

@@ -1,6 +1,7 @@
 /** Iterates over the keys under a prefix in an offline store, in key order, reading one page at a time. */
+
+import { keyAfter } from '../../foundation/record.ts';
 import { prefixEnd, storedKey, USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
-import { keyAfter } from '../../record.ts';
 import type { OfflineStore } from './offline_store.ts';
 
 const SCAN_OPTIONS = {

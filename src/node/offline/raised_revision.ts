@@ -5,7 +5,7 @@
  * raised above any revision that a client may have seen, and all earlier revisions are marked compacted. A
  * read or watch at an old revision then fails instead of returning different data.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { KvState } from '../../kv/state_machine.ts';
 
 /** Exceeds the number of revisions that a store writes between two backups. */

@@ -16,8 +16,8 @@
  *   directory (node_storage.ts).
  * - The cluster gets a new id, so the lost nodes cannot rejoin it.
  */
-import { KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';

@@ -6,7 +6,7 @@
  *   that entry is skipped.
  * - A target outside the available entries is rejected with an error that names the nearest reachable point.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import type { OfflineStore } from './offline_store.ts';

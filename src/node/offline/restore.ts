@@ -14,9 +14,9 @@
  *   identical state and form one cluster.
  */
 import { createHash } from 'node:crypto';
-import type { Config } from '../../config.ts';
-import { KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import type { Member } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';

@@ -11,8 +11,8 @@
  * - It never runs on a member of a multi-node cluster, which would forget its vote.
  * - After a crash at any point, repeating the call completes the salvage.
  */
-import { isCorruptionError, KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { verifyTree } from '../../storage/tables/verify_tree.ts';
 import { hasPeers, memberAdvice } from '../directory/damaged_log.ts';

@@ -7,9 +7,10 @@
  *
  * Invariant: no part of the old log is deleted.
  */
-import type { StorageConfig } from '../../config.ts';
-import { KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';

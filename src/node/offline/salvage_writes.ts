@@ -8,6 +8,8 @@
  *   compare that the restart of a key could decide differently.
  * - The log is only read, and flushes are atomic, so the call can be repeated after a crash.
  */
+
+import type { MaybePromise } from '../../foundation/record.ts';
 import { parseExpiryRow } from '../../kv/expiry.ts';
 import type { Command, Operation } from '../../kv/model/command.ts';
 import { rangeContains } from '../../kv/model/key_order.ts';
@@ -15,7 +17,6 @@ import { SPACE_SYSTEM, SPACE_USER } from '../../kv/model/keyspace.ts';
 import { keyOfLeaseRow } from '../../kv/model/lease_rows.ts';
 import { walkRange } from '../../kv/ranges/walk.ts';
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
-import type { MaybePromise } from '../../record.ts';
 import { NEWEST } from '../../storage/engine/engine_load.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';

@@ -4,7 +4,7 @@
  *
  * Invariant: the inspection modifies nothing.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';

@@ -1,6 +1,6 @@
 /** Validates the JSON bodies of calls between nodes. */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { decodeJson } from '../../wire/peer_codec.ts';
 
 /** @throws KvError PROTOCOL */

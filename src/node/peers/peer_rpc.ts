@@ -13,9 +13,9 @@
 
 import * as z from 'zod';
 import type { Transport } from '../../../transports/transport.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
-import type { Random } from '../../ports.ts';
+import type { Random } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import {

@@ -8,7 +8,7 @@
  * the peer does not support the query. Release 0.2.0 rejects an unknown query with PROTOCOL.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from './peer_rpc.ts';

@@ -9,12 +9,12 @@
  * - Entries are applied in index order with no gap.
  * - An entry cannot be skipped, so corrupt data pauses the applier and any other failure stops the node.
  */
-import { isCorruptionError } from '../../errors.ts';
+import { isCorruptionError } from '../../foundation/errors.ts';
+import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
 import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import { exponentialBounds, Histogram } from '../../observability/metrics/instruments.ts';
-import type { Clock, Timers } from '../../ports.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import {
   type Configuration,

@@ -10,11 +10,11 @@
  * Invariant: a wall clock that jumps away and back within one process costs no past times.
  */
 import * as z from 'zod';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Clock } from '../../ports.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { type ClockStatus, MAX_CLOCK_OFFSET_MS, offsetText } from '../../wire/messages/clock_status.ts';
 import { verifyChecksummed, writeChecksummedJson } from '../directory/checksummed_json.ts';

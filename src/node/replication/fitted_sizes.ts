@@ -7,7 +7,7 @@
  *
  * Invariant: no unit is larger than configured, or smaller than `MIN_UNIT_BYTES` unless configured so.
  */
-import type { Config, StorageConfig } from '../../config.ts';
+import type { Config, StorageConfig } from '../../foundation/settings/config.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 
 const MIB = 1024 * 1024;

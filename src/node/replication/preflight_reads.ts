@@ -8,7 +8,7 @@
  * Invariant: the check reads at least the blocks that `Engine.load` reads for the same request.
  */
 
-import { keyAfter, type MaybePromise, type ScanPage } from '../../record.ts';
+import { keyAfter, type MaybePromise, type ScanPage } from '../../foundation/record.ts';
 import type { Engine, IndexRange, LoadRequest } from '../../storage/engine/engine_port.ts';
 
 const PAGE_RECORDS = 1_024;

@@ -11,7 +11,7 @@
  * - Queued and in-flight bytes stay below `maxPendingBytes`.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';

@@ -7,7 +7,7 @@
  * Invariants: to Raft this is a network that delays or loses an empty append. Messages to a peer keep their
  * order. A peer that forwards calls gets its notices at once, because its callers wait for them.
  */
-import type { Clock, TimerHandle, Timers } from '../../ports.ts';
+import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { Message, NodeId, Ready } from '../../raft/types.ts';
 
 const LARGE_COMMIT_BYTES = 64 * 1024;

@@ -9,7 +9,7 @@
  * - At most `MAX_ROUNDS` rounds are in flight.
  * - Every waiter is settled once, no later than its deadline.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { ReadState } from '../../raft/types.ts';
 import { STOPPING } from '../stop_reason.ts';
 

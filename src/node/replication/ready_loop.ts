@@ -12,9 +12,9 @@
  */
 
 import type { Transport } from '../../../transports/transport.ts';
-import { KvError, messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
-import type { Clock, Timers } from '../../ports.ts';
 import { wasRemoved } from '../../raft/configuration.ts';
 import {
   type Configuration,

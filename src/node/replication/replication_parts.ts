@@ -5,9 +5,9 @@
  * Components are constructed in dependency order. Circular dependencies use callbacks that run only after all
  * components exist.
  */
-import type { KvError } from '../../errors.ts';
-import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
-import type { Tracer } from '../../observability/tracing/tracer.ts';
+import type { KvError } from '../../foundation/errors.ts';
+import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
+import type { Tracer } from '../../foundation/observability/tracing/tracer.ts';
 import { Raft } from '../../raft/raft.ts';
 import type { Configuration } from '../../raft/types.ts';
 import { clockMetrics } from '../../wire/messages/clock_status.ts';

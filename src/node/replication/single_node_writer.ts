@@ -11,13 +11,13 @@
  * - A write that may have to wait takes the normal path.
  * - An occasional result waits for I/O, so that a caller awaiting writes in a loop cannot starve timers.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult, PutOp, WriteCommand } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Clock } from '../../ports.ts';
 import type { Entry, RaftCore } from '../../raft/types.ts';
-import type { MaybePromise } from '../../record.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { varintBytes } from '../../wire/bytes/varint.ts';

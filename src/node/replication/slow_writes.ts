@@ -5,7 +5,7 @@
  * Invariant: a slow write that arrived through a door is logged by that door (server/slow_calls.ts).
  * Forwarded, embedded and internal writes are logged here.
  */
-import type { BoundedWarnings } from '../../observability/bounded_warnings.ts';
+import type { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
 import type { CallOptions } from '../../service/service.ts';
 import { stageTimes, type WriteStages } from '../../service/write_stages.ts';
 

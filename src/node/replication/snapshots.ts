@@ -17,10 +17,10 @@
  * - Reads are blocked while the engine has switched to the new contents and the state machine has not
  *   (`switchover`).
  */
-import { isCorruptionError, KvError } from '../../errors.ts';
-import type { TimerHandle, Timers } from '../../ports.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { TimerHandle, Timers } from '../../foundation/ports.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { RaftCore, SnapshotChunk, SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
-import type { StoredRecord } from '../../record.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotClaim, SnapshotFile, SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';

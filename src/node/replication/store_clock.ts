@@ -13,7 +13,7 @@
  *   the largest entry time so far.
  * - Its rate differs from the monotonic clock's by at most `SLEW`.
  */
-import type { Clock } from '../../ports.ts';
+import type { Clock } from '../../foundation/ports.ts';
 
 /** How much faster or slower than its monotonic clock a leader's time may run. */
 export const SLEW = 0.01;

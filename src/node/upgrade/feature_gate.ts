@@ -12,11 +12,11 @@
  * - Only the leader raises it, and only to a level that the leader itself supports.
  */
 import * as z from 'zod';
-import { KvError, messageOf } from '../../errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';

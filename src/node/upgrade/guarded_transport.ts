@@ -12,7 +12,7 @@ import type {
   TransportEvents,
   TransportStats,
 } from '../../../transports/transport.ts';
-import type { Timers } from '../../ports.ts';
+import type { Timers } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 

@@ -8,7 +8,7 @@
  * Release 0.1.0 responds with its plain status, which has a `version` but no level. That counts as level 0.
  */
 import * as z from 'zod';
-import { messageOf } from '../../errors.ts';
+import { messageOf } from '../../foundation/errors.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';

@@ -11,8 +11,8 @@
  */
 import { createPublicKey } from 'node:crypto';
 import { type JWTPayload, jwtVerify, SignJWT } from 'jose';
-import type { Clock } from '../../ports.ts';
-import { isHmacMethod, type JwtSettings } from '../../settings/token_setting.ts';
+import type { Clock } from '../../foundation/ports.ts';
+import { isHmacMethod, type JwtSettings } from '../../foundation/settings/token_setting.ts';
 import { AcceptedKeys, type Key } from './accepted_keys.ts';
 import type { CheckedToken, IssuedToken } from './jwt_port.ts';
 import { configError, KeyFiles, type KeyFilesOptions } from './key_files.ts';

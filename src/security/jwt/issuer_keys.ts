@@ -11,11 +11,11 @@
  */
 import { createPublicKey, type JsonWebKey, type KeyObject } from 'node:crypto';
 import { createLocalJWKSet, type LocalJWKSet } from 'jose';
-import { asError, KvError } from '../../errors.ts';
+import { asError, KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import { isUrl } from '../../foundation/settings/auth_settings.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
-import { isUrl } from '../../settings/auth_settings.ts';
 import { AcceptedKeys } from './accepted_keys.ts';
 import { configError, KeyFiles } from './key_files.ts';
 

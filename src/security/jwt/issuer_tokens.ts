@@ -12,9 +12,9 @@ import {
   jwtVerify,
   type LocalJWKSet,
 } from 'jose';
+import type { Clock } from '../../foundation/ports.ts';
+import { type AuthSettings, splitCommaList } from '../../foundation/settings/auth_settings.ts';
 import { ROOT } from '../../kv/model/auth_types.ts';
-import type { Clock } from '../../ports.ts';
-import { type AuthSettings, splitCommaList } from '../../settings/auth_settings.ts';
 import { IssuerKeys, type IssuerKeysOptions } from './issuer_keys.ts';
 import type { CheckedToken } from './jwt_port.ts';
 import {

@@ -3,10 +3,10 @@
  * is loaded only if JWTs are configured.
  */
 import { decodeJwt } from 'jose';
-import type { Logger } from '../../observability/logger.ts';
-import type { Ports } from '../../ports.ts';
-import type { AuthSettings } from '../../settings/auth_settings.ts';
-import { parseTokenSetting } from '../../settings/token_setting.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { AuthSettings } from '../../foundation/settings/auth_settings.ts';
+import { parseTokenSetting } from '../../foundation/settings/token_setting.ts';
 import { ClusterTokens } from './cluster_tokens.ts';
 import { IssuerTokens } from './issuer_tokens.ts';
 import type { CheckedToken, IssuedToken, JwtTokens } from './jwt_port.ts';

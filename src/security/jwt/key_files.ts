@@ -8,10 +8,10 @@
  */
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
-import { asError, KvError } from '../../errors.ts';
+import { asError, KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
 
 const INTERVAL_MS = 1_000;
 /** The maximum size of a key file, far above that of any real key. */

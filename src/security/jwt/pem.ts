@@ -3,9 +3,9 @@
  * name the file but never reveal its contents.
  */
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto';
-import { type PemBlock, pemBlocks } from '../../certificates/pem.ts';
+import { isHmacMethod } from '../../foundation/settings/token_setting.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
-import { isHmacMethod } from '../../settings/token_setting.ts';
+import { type PemBlock, pemBlocks } from '../certificates/pem.ts';
 import { configError } from './key_files.ts';
 
 const MAX_KEYS = 16;

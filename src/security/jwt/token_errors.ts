@@ -1,6 +1,6 @@
 /** Errors for rejected tokens. The messages never reveal the token's contents. */
 import { errors } from 'jose';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 /** The tolerated clock skew between the issuing and the verifying machine. */
 export const CLOCK_TOLERANCE_SECONDS = 5;

@@ -13,8 +13,8 @@
  * - Memory is bounded, and grows no faster than passwords are hashed.
  * - No map key keeps a password in memory.
  */
-import { KvError } from '../../errors.ts';
-import type { Clock } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
 import type { Service } from '../service.ts';
 import { addressLimitKey } from './address_limit_key.ts';

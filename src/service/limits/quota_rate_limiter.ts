@@ -12,13 +12,13 @@
  * - A request that will be denied takes no token and learns nothing of a quota.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { Operation, PlainCommand } from '../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { PrefixIndex } from '../../kv/prefix_index.ts';
 import { formatPrefix, type QuotaState } from '../../kv/quotas.ts';
-import type { Clock } from '../../ports.ts';
-import type { Identity } from '../../security/identity.ts';
+import type { Identity } from '../identity.ts';
 import { writtenCommand } from '../written_command.ts';
 
 interface Bucket {

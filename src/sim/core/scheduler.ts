@@ -12,7 +12,7 @@
  * runs such a tick only once the microtask queue is empty. Every `EVENTS_PER_YIELD` events the scheduler
  * yields to the real event loop, so that Node.js can report unhandled rejections.
  */
-import { asError, isError } from '../../errors.ts';
+import { asError, isError } from '../../foundation/errors.ts';
 import type { Trace } from './trace.ts';
 
 const LIVELOCK_EVENTS = 200_000;

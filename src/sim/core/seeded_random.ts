@@ -7,7 +7,7 @@
  * - `fork(label)` depends only on the seed and the label, so an extra draw in one stream does not shift other
  *   streams.
  */
-import type { Random } from '../../ports.ts';
+import type { Random } from '../../foundation/ports.ts';
 
 const FORK_SEPARATOR = 0x1f;
 

@@ -10,7 +10,7 @@
  * - The process's clock advances `rate` milliseconds per virtual millisecond, and its timers follow that
  *   clock.
  */
-import type { Clock, Ports, TimerHandle, Timers } from '../../ports.ts';
+import type { Clock, Ports, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { EventOwner, ScheduledEvent, Scheduler } from './scheduler.ts';
 import type { SeededRandom } from './seeded_random.ts';
 

@@ -6,7 +6,7 @@
  * - Polling does not change the simulated cluster.
  * - Intervals use the history recorder's clock, in milliseconds.
  */
-import type { Disturbance } from '../../history/guarantees/lease_check.ts';
+import type { Disturbance } from '../history/guarantees/lease_check.ts';
 import type { World } from '../world.ts';
 import type { FaultPlan } from './fault_plan.ts';
 

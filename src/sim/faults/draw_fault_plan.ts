@@ -5,7 +5,7 @@
  * sometimes one or none. With all faults at once the cluster barely makes progress. Bugs tend to appear when
  * one fault is frequent and everything else works.
  */
-import type { Random } from '../../ports.ts';
+import type { Random } from '../../foundation/ports.ts';
 import { LOSS_RULES, type LossRule } from '../../storage/disk/memory_disk_nodes.ts';
 import { BROKER_KINDS } from './broker_faults.ts';
 import {

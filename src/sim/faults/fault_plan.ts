@@ -11,8 +11,8 @@
  * A step targets a node by id, or by its role when the step starts. Faults on the leader find more bugs.
  */
 import * as z from 'zod';
-import type { ConfigInput } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { ConfigInput } from '../../foundation/settings/config.ts';
 import type { LOSS_RULES } from '../../storage/disk/memory_disk_nodes.ts';
 import { isSimConfig } from '../machines/sim_config.ts';
 

@@ -6,7 +6,7 @@
  * - Overlapping steps combine, and disk damage stays within the budget.
  * - A step that does not apply when it is due is skipped, with the reason in the trace.
  */
-import { asError, messageOf } from '../../errors.ts';
+import { asError, messageOf } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';

@@ -9,7 +9,7 @@
  * - A node that refuses to start because of damage is removed, and a new member joins with an empty disk.
  *   Reusing its id would lose its vote.
  */
-import { asError, isError, KvError } from '../../errors.ts';
+import { asError, isError, KvError } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { LossRule } from '../../storage/disk/memory_disk.ts';
 import type { Checks } from '../invariants/checks.ts';

@@ -9,7 +9,7 @@
  * A stalled cluster fails the run just as data loss does. Examples are a leader that cannot be deposed, two
  * nodes waiting to repair from each other, or a client waiting forever for a response.
  */
-import { isCorruptionError, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { Checks } from '../invariants/checks.ts';

@@ -5,8 +5,9 @@
  * Settings must never change applied state or make replicas diverge. A limit only rejects requests handled by
  * the node that has it.
  */
-import type { ConfigInput } from '../../config.ts';
-import type { Random } from '../../ports.ts';
+
+import type { Random } from '../../foundation/ports.ts';
+import type { ConfigInput } from '../../foundation/settings/config.ts';
 
 const KIB = 1024;
 

@@ -6,7 +6,7 @@
  * - A disk is modified only while its node is down.
  * - Synced data is destroyed only within the damage budget.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';

@@ -6,8 +6,9 @@
  * - Checks never modify the world.
  * - Checks depend only on the world, so equal seeds find equal violations.
  */
-import type { Config } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 import type { SimNode } from '../machines/sim_node.ts';

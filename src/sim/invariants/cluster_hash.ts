@@ -1,7 +1,7 @@
 /**
  * At the end of a run, uses the public hash API to check that all members hold the same keys at one revision.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
 import type { World } from '../world.ts';
 import type { Report } from './violation.ts';

@@ -2,7 +2,7 @@
  * Verifies the data directory of a stopped node. The log, tables, manifest and snapshots must be intact after
  * any crash, unless the disk was damaged on purpose.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { checkDirectory, type Damage } from '../../node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
 

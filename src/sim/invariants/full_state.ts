@@ -5,8 +5,9 @@
  * scanned through its own engine, including its tables, into a checksum. Individual records are compared only
  * if the checksums differ.
  */
+
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { StoredRecord } from '../../record.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Report } from './violation.ts';

@@ -6,7 +6,7 @@
  * - Every applied entry is reported to `CommittedLog` once, in order.
  * - Inspecting an unchanged node costs only a few comparisons.
  */
-import type { Config } from '../../config.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import { TOTAL_QUEUE_FACTOR } from '../../node/calls/reads/watches.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
 import { ENTRY_OVERHEAD_BYTES } from '../../raft/state/raft_log_view.ts';

@@ -13,8 +13,9 @@
  * - A key in r/ has at most MAX_UNRESOLVED_WRITES writes in flight or with unknown outcome. At the limit its
  *   slot switches to a new key, because unknown outcomes slow down the linearizability search.
  */
-import type { CompareStep, OperationRecord, Step, WatcherRecord } from '../../history/events/observations.ts';
+
 import type { SeededRandom } from '../core/seeded_random.ts';
+import type { CompareStep, OperationRecord, Step, WatcherRecord } from '../history/events/observations.ts';
 import type { Call } from './recorder.ts';
 import { valueToken } from './values.ts';
 

@@ -1,8 +1,8 @@
 /**
  * Records the outcomes of administrative changes for the checkers, and runs calls that are allowed to fail.
  */
-import { KvError } from '../../errors.ts';
-import type { Change, Outcome } from '../../history/events/observations.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Change, Outcome } from '../history/events/observations.ts';
 
 /** Creates the record of a change that is in flight. */
 export function pendingChange(invokedMs: number): Change {

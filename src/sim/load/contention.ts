@@ -12,17 +12,17 @@
  */
 import type { Held } from '../../client/types/lock_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
-import { LOCK_QUEUE_PREFIX } from '../../history/events/observations.ts';
-import type { ModelTxn } from '../../history/events/reference_txn.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { SeededRandom } from '../core/seeded_random.ts';
+import { LOCK_QUEUE_PREFIX } from '../history/events/observations.ts';
+import type { ModelTxn } from '../history/events/reference_txn.ts';
 import type {
   ContentionRecord,
   HoldSeen,
   LeaderQuery,
   LeaderSeen,
   LeadersSeen,
-} from '../../history/guarantees/contention_check.ts';
-import type { SeededRandom } from '../core/seeded_random.ts';
+} from '../history/guarantees/contention_check.ts';
 import { ignoreKvError } from './changes.ts';
 import { writesOf } from './direct_calls.ts';
 import type { ClientRecorder } from './recorder.ts';

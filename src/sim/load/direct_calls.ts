@@ -5,17 +5,8 @@
 
 import type { StoreCore } from '../../client/store_core.ts';
 import type { Channel } from '../../client/types/channel.ts';
-import { KvError } from '../../errors.ts';
-import type { OperationRecord, Step, StepResult } from '../../history/events/observations.ts';
-import type {
-  Entry,
-  ModelCompare,
-  ModelRange,
-  ModelStepResult,
-  ModelTxn,
-  ModelTxnResult,
-  ModelTxnStep,
-} from '../../history/events/reference_txn.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import type {
   Command,
   CommandResult,
@@ -25,9 +16,18 @@ import type {
   RangeSelection,
 } from '../../kv/model/command.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
-import type { StoredRecord } from '../../record.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
+import type { OperationRecord, Step, StepResult } from '../history/events/observations.ts';
+import type {
+  Entry,
+  ModelCompare,
+  ModelRange,
+  ModelStepResult,
+  ModelTxn,
+  ModelTxnResult,
+  ModelTxnStep,
+} from '../history/events/reference_txn.ts';
 import { tokenOf, valueBytes } from './values.ts';
 
 const encoder = new TextEncoder();

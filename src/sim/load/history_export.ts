@@ -6,8 +6,8 @@
  * that are not linearizable. Lines are in chronological order.
  */
 
-import type { OperationRecord } from '../../history/events/observations.ts';
-import type { HistoryEvent } from '../../history/model/history.ts';
+import type { OperationRecord } from '../history/events/observations.ts';
+import type { HistoryEvent } from '../history/model/history.ts';
 import type { JournalLine } from './recorder.ts';
 
 type RegisterOp = Pick<HistoryEvent, 'f' | 'key' | 'value'>;

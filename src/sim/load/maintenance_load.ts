@@ -8,8 +8,8 @@
  * - No quota limits the simulator's own final writes.
  */
 import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
-import type { MaintenanceChange, MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
+import type { MaintenanceChange, MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
 import { ignoreKvError, pendingChange, recordOutcome } from './changes.ts';
 
 /** Workload key prefixes, some of them nested. The empty prefix tracks usage but gets no limit. */

@@ -9,9 +9,10 @@
  * - Only a put with a lease ID attaches a key to a lease. No touch is used on these keys.
  * - All lease IDs come from grant responses.
  */
-import type { OperationRecord, Step } from '../../history/events/observations.ts';
-import type { ModelCompare, ModelRange, ModelTxn, ModelTxnStep } from '../../history/events/reference_txn.ts';
+
 import type { SeededRandom } from '../core/seeded_random.ts';
+import type { OperationRecord, Step } from '../history/events/observations.ts';
+import type { ModelCompare, ModelRange, ModelTxn, ModelTxnStep } from '../history/events/reference_txn.ts';
 import type { CallSource, WatchSpec } from './call_generator.ts';
 import { writesOf } from './direct_calls.ts';
 import type { Call } from './recorder.ts';

@@ -6,14 +6,14 @@
  * new key prefix, because the checker would have to accept any result on the old one.
  */
 import type { Store } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
-import type { OperationRecord, Step } from '../../history/events/observations.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { SeededRandom } from '../core/seeded_random.ts';
+import type { OperationRecord, Step } from '../history/events/observations.ts';
 import type {
   Permission,
   PermissionChange,
   PermissionRecord,
-} from '../../history/guarantees/permission_check.ts';
-import type { SeededRandom } from '../core/seeded_random.ts';
+} from '../history/guarantees/permission_check.ts';
 import type { CallSource, WatchSpec } from './call_generator.ts';
 import { pendingChange, recordOutcome } from './changes.ts';
 import { writesOf } from './direct_calls.ts';

@@ -16,7 +16,9 @@ import type {
   TxnOperation,
   WatchEvent,
 } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
+import type { WatchBatch } from '../../wire/messages/messages.ts';
 import type {
   CompareStep,
   EntrySeen,
@@ -25,13 +27,11 @@ import type {
   Step,
   StepResult,
   WatcherRecord,
-} from '../../history/events/observations.ts';
-import type { ModelTxn } from '../../history/events/reference_txn.ts';
-import type { ContentionRecord } from '../../history/guarantees/contention_check.ts';
-import type { MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
-import type { PermissionRecord } from '../../history/guarantees/permission_check.ts';
-import { decodeCommand } from '../../wire/commands/command_codec.ts';
-import type { WatchBatch } from '../../wire/messages/messages.ts';
+} from '../history/events/observations.ts';
+import type { ModelTxn } from '../history/events/reference_txn.ts';
+import type { ContentionRecord } from '../history/guarantees/contention_check.ts';
+import type { MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
+import type { PermissionRecord } from '../history/guarantees/permission_check.ts';
 import type { DirectCalls } from './direct_calls.ts';
 import { type ChannelObserver, RecordingChannel } from './recording_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';

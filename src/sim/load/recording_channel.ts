@@ -1,8 +1,7 @@
 /** Wraps a Store's channel so that the client's recorder sees details that the Store does not expose. */
 import type { Channel, ChannelOptions } from '../../client/types/channel.ts';
-import type { OperationRecord, StepResult, WatcherRecord } from '../../history/events/observations.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import type { MaybePromise } from '../../record.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -13,6 +12,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../wire/messages/messages.ts';
+import type { OperationRecord, StepResult, WatcherRecord } from '../history/events/observations.ts';
 
 /** Observes the traffic on a channel. */
 export interface ChannelObserver {

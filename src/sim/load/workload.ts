@@ -11,11 +11,11 @@
 import type { Channel } from '../../client/types/channel.ts';
 import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
-import { KvError } from '../../errors.ts';
-import { lastCovered } from '../../history/events/event_history.ts';
-import type { WatcherRecord } from '../../history/events/observations.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
+import { lastCovered } from '../history/events/event_history.ts';
+import type { WatcherRecord } from '../history/events/observations.ts';
 import { CallGenerator, type CallSource, SharedKeys } from './call_generator.ts';
 import { Contention } from './contention.ts';
 import type { DirectCalls } from './direct_calls.ts';

@@ -10,7 +10,7 @@ import { NatsConnector } from '../../../transports/nats.ts';
 import { StreamTransport } from '../../../transports/stream_transport.ts';
 import { joinParts, type TransportEvents, type TransportStats } from '../../../transports/transport.ts';
 import { natsNameOf } from '../../foundation/address.ts';
-import type { Bus } from '../../nats/bus.ts';
+import type { Bus } from '../../foundation/nats/bus.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { SimProcess } from '../core/sim_process.ts';

@@ -1,6 +1,6 @@
 /** Lease calls that run inside a node's process, so they pause and crash together with the node. */
-import { KvError } from '../../errors.ts';
-import type { Identity } from '../../security/identity.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { LeaseClient } from '../load/direct_calls.ts';
 import type { SimNode } from './sim_node.ts';

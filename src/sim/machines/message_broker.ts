@@ -11,7 +11,7 @@
  */
 
 import { crc32 } from 'node:zlib';
-import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../nats/bus.ts';
+import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../foundation/nats/bus.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';

@@ -11,7 +11,7 @@
 
 import { crc32 } from 'node:zlib';
 import { joinParts, type TransportEvents, type TransportStats } from '../../../transports/transport.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';

@@ -5,8 +5,9 @@
  * Values below the allowed minimum are set after parsing. Those minimums are for users, and the code must
  * also work below them.
  */
-import { type Config, type ConfigInput, parseConfig } from '../../config.ts';
-import { KvError } from '../../errors.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import { type Config, type ConfigInput, parseConfig } from '../../foundation/settings/config.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

@@ -8,12 +8,12 @@
  */
 
 import { startTcpDoor, type TcpDoor } from '../../api/tcp/door.ts';
-import { asError, isError, type KvError } from '../../errors.ts';
+import { asError, isError, type KvError } from '../../foundation/errors.ts';
+import type { LogFields, Logger } from '../../foundation/observability/logger.ts';
 import { VERSION } from '../../foundation/version.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import { startAutoPromotion } from '../../node/directory/joining.ts';
 import { KvorumNode } from '../../node/node.ts';
-import type { LogFields, Logger } from '../../observability/logger.ts';
 import type { Configuration, Member } from '../../raft/types.ts';
 import { ScryptPasswords } from '../../security/passwords.ts';
 import type { Disk } from '../../storage/disk/disk.ts';

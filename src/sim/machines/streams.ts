@@ -10,9 +10,9 @@
  *   responds with a reset.
  */
 import { crc32 } from 'node:zlib';
-import { KvError } from '../../errors.ts';
-import type { ByteStream, Dial, Listen, ListenEvents } from '../../streams/byte_stream.ts';
-import { StreamEvents } from '../../streams/stream_events.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { ByteStream, Dial, Listen, ListenEvents } from '../../foundation/streams/byte_stream.ts';
+import { StreamEvents } from '../../foundation/streams/stream_events.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';

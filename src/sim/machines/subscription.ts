@@ -2,7 +2,7 @@
  * A subscription at the simulated broker: a subject, which may contain wildcards, and an optional queue
  * group.
  */
-import type { BusMessage } from '../../nats/bus.ts';
+import type { BusMessage } from '../../foundation/nats/bus.ts';
 
 export class Subscription {
   readonly receive: (message: BusMessage) => void;

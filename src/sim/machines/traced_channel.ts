@@ -3,9 +3,9 @@
  * through unchanged.
  */
 import type { AuthCalls, Channel, ChannelOptions, LeaseCalls } from '../../client/types/channel.ts';
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import type { MaybePromise } from '../../record.ts';
 import type {
   GetRequest,
   GetResponse,

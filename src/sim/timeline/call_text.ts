@@ -2,9 +2,10 @@
  * Formats client calls and responses for timelines. Output is bounded for any key or value. Used only in
  * recorded runs.
  */
+
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { CommandResult, Compare, Operation, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
-import type { StoredRecord } from '../../record.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type {
   GetRequest,

@@ -4,7 +4,7 @@
  * Formatting never throws and has no side effects. It is used only in recorded runs, because decoding a frame
  * costs more than delivering it.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { AppendRequest, AppendResponse, Message } from '../../raft/types.ts';
 import {
   decodeIntroduction,

@@ -17,7 +17,7 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { messageOf } from '../../errors.ts';
+import { messageOf } from '../../foundation/errors.ts';
 import { DiskError } from './disk.ts';
 import { createLockedSync, type FileLock, isSameFile, openLocked } from './file_lock.ts';
 import {

@@ -7,7 +7,7 @@
  * - A write completes only when all bytes are written. Implementations continue short writes.
  * - Errors carry a `DiskError` code, never a raw errno string.
  */
-import type { MaybePromise } from '../../record.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 
 export type DiskErrorCode = 'NOT_FOUND' | 'EXISTS' | 'NO_SPACE' | 'IO' | 'LOCKED' | 'PERMISSION';
 

@@ -6,7 +6,7 @@
  * - Nothing is written.
  * - A directory that already holds a store is accepted, whatever else is in it.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError } from './disk.ts';
 import { parentOf } from './durable_directory.ts';
 

@@ -13,7 +13,7 @@
  * space check and the write that relies on it.
  */
 
-import type { MaybePromise } from '../../record.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import { type Disk, DiskError, type DiskErrorCode, type DiskFile } from './disk.ts';
 import { type DiskOperation, type FileHost, MemoryFile } from './memory_disk_file.ts';
 import {

@@ -6,7 +6,7 @@
  * - A write either completes or stops where the free space runs out.
  */
 
-import type { MaybePromise } from '../../record.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import { DiskError, type DiskFile } from './disk.ts';
 import { writeFullySync } from './gathered_write.ts';
 import type { FileNode } from './memory_disk_nodes.ts';

@@ -11,7 +11,7 @@ import * as fs from 'node:fs';
 import { constants } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { isError, messageOf } from '../../errors.ts';
+import { isError, messageOf } from '../../foundation/errors.ts';
 import { lockDirectory } from './directory_lock.ts';
 import { type Disk, DiskError, type DiskErrorCode, type DiskFile } from './disk.ts';
 import { freeBytes } from './free_space.ts';

@@ -9,7 +9,7 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { messageOf } from '../../errors.ts';
+import { messageOf } from '../../foundation/errors.ts';
 
 const FIRST_WAIT_MS = 20;
 const MAX_WAIT_MS = 1_000;

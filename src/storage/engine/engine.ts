@@ -11,9 +11,8 @@
  *   (engine_load.ts).
  */
 
-import type { StorageConfig } from '../../config.ts';
-import { asError, KvError } from '../../errors.ts';
-import type { Clock, Ports, Timers } from '../../ports.ts';
+import { asError, KvError } from '../../foundation/errors.ts';
+import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
 import {
   type AppliedState,
   FLAG_TOMBSTONE,
@@ -24,7 +23,8 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../record.ts';
+} from '../../foundation/record.ts';
+import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import { MemtablePool } from '../memtable/memtable_pool.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';

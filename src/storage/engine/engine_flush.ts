@@ -6,10 +6,10 @@
  * - NO_SPACE is retried indefinitely, with a pause between attempts.
  * - Any other failure is permanent and is reported once.
  */
-import { asError, KvError } from '../../errors.ts';
-import { exponentialBounds, Histogram } from '../../observability/metrics/instruments.ts';
-import type { Clock, TimerHandle, Timers } from '../../ports.ts';
-import { compareKeys, type StoredRecord } from '../../record.ts';
+import { asError, KvError } from '../../foundation/errors.ts';
+import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
+import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
+import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { DiskError } from '../disk/disk.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import type { Run, Tree } from '../tree.ts';

@@ -12,8 +12,8 @@
  * - The current event loop turn has ended, because record views are valid for one turn.
  * - Every reader thread has left the epoch in which it was visible (shared/epochs.ts).
  */
-import type { Timers } from '../../ports.ts';
-import type { AppliedState, ScanRequest, StoredRecord } from '../../record.ts';
+import type { Timers } from '../../foundation/ports.ts';
+import type { AppliedState, ScanRequest, StoredRecord } from '../../foundation/record.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import type { MemtablePool } from '../memtable/memtable_pool.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';

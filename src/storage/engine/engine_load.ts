@@ -13,7 +13,7 @@
  * - Memtables flushed since the load stay readable until then (engine.ts), so a concurrent flush hides no
  *   record.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import {
   compareKeys,
   copyRecord,
@@ -23,7 +23,7 @@ import {
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
-} from '../../record.ts';
+} from '../../foundation/record.ts';
 import type { Tree } from '../tree.ts';
 import type { KeyVersion, LoadRange, LoadRequest } from './engine_port.ts';
 

@@ -23,7 +23,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../record.ts';
+} from '../../foundation/record.ts';
 import { nextByKey, nextVersion, pageCursor } from '../merge.ts';
 import type { Layer, Layers } from './engine_layers.ts';
 

@@ -4,7 +4,7 @@
  * command reads.
  */
 
-import type { Histogram } from '../../observability/metrics/instruments.ts';
+import type { Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type {
   AppliedState,
   KeyRange,
@@ -13,7 +13,7 @@ import type {
   ScanRequest,
   StoredRecord,
   VersionsRequest,
-} from '../../record.ts';
+} from '../../foundation/record.ts';
 import type { TreeSnapshot, TreeStats } from '../tree.ts';
 import type { HistorySizeEstimator } from './history_size_estimator.ts';
 import type { SpaceGate } from './space_gate.ts';

@@ -9,7 +9,7 @@
  * - The ceiling, if known, is at or above every key outside the active memtable.
  * - The cache compares keys by identity. The engine clears it after each entry.
  */
-import { compareKeys, type MaybePromise, type StoredRecord } from '../../record.ts';
+import { compareKeys, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import type { Tree } from '../tree.ts';
 import type { Layers } from './engine_layers.ts';

@@ -1,5 +1,5 @@
 /** Opens a log directory: creates a new log, or replays and repairs the existing one. */
-import type { Ports } from '../../ports.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { Disk } from '../disk/disk.ts';
 import { parentOf } from '../disk/durable_directory.ts';
 import { closeAll, openSegmentFiles, readLog, repairLog } from './recovery/recovery.ts';

@@ -7,7 +7,7 @@
  * Invariant: the entries that are kept follow each other without a gap in one history. Readable entries after
  * a missing one are lost too, because their outcome depended on it.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { ENTRY_NOOP, type Entry, type EntryKind } from '../../raft/types.ts';
 import type { Disk } from '../disk/disk.ts';
 import { closeAll, expectedEndOf, openSegmentFiles, type SegmentFile } from './recovery/recovery.ts';

@@ -7,11 +7,11 @@
  * - A failed write or sync is permanent: `onFailure` is called once, and later appends reject with
  *   STORAGE_FAILED. A full disk is not a failure (see `hasSpace`).
  */
-import { KvError } from '../../errors.ts';
-import type { Histogram } from '../../observability/metrics/instruments.ts';
-import type { Ports } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Histogram } from '../../foundation/observability/metrics/instruments.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { Entry, HardState, RaftLog } from '../../raft/types.ts';
-import type { MaybePromise } from '../../record.ts';
 import type { Disk } from '../disk/disk.ts';
 import { EntryCache } from './entry_cache.ts';
 import { readEntries } from './entry_reader.ts';

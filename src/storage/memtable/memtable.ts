@@ -7,7 +7,7 @@
  * - Records are immutable until `reset`, and returned views stay valid until then.
  * - A put that throws changes nothing.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Run } from '../tree.ts';
 import type { WasmBuild, WasmMemory } from '../wasm_module.ts';
 import { MemtableMemory, SLOT_BYTES } from './memtable_memory.ts';

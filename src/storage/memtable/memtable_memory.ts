@@ -11,8 +11,8 @@
  * - Reader threads call `ensureViews` after each search instead. Every search result lies below `top`.
  */
 
-import { KvError } from '../../errors.ts';
-import type { StoredRecord } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import { ValueCopier } from '../value_copier.ts';
 import {
   createWasmMemory,

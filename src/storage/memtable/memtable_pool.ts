@@ -8,7 +8,7 @@
  *   forever.
  * - Callers hold no views into a memtable after releasing it.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { reportUnusedMemory } from '../wasm_module.ts';
 import { Memtable, type MemtableOptions } from './memtable.ts';
 

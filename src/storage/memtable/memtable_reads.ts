@@ -17,7 +17,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../record.ts';
+} from '../../foundation/record.ts';
 import { BATCH_ENTRIES, type MemtableMemory } from './memtable_memory.ts';
 
 export class MemtableReads {

@@ -11,7 +11,7 @@
  * - The database that CURRENT names exists. Any others are leftovers and are removed.
  * - A replaced database stays open until its last reader finishes.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Disk } from '../disk/disk.ts';
 import { type LevelDatabase, type LevelOpen, rocksDbError } from './level_binding.ts';
 import { decodeState, STATE_KEY, type TreeState } from './row_codec.ts';

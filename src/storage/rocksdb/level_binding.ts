@@ -3,7 +3,7 @@
  * dependency, so its exports are validated at runtime. Probe it first (rocksdb_probe.ts), because loading it
  * can abort the process.
  */
-import { isError, KvError, messageOf } from '../../errors.ts';
+import { isError, KvError, messageOf } from '../../foundation/errors.ts';
 
 export interface LevelIterator {
   /** Calls back with the next row, or with no key at the end. Only one call may be in flight. */

@@ -7,8 +7,8 @@ import { spawn } from 'node:child_process';
 // The package path is passed as an argument, so that bundlers do not try to resolve it.
 import nodeModule from 'node:module';
 import { pathToFileURL } from 'node:url';
-import { KvError } from '../../errors.ts';
-import type { Timers } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Timers } from '../../foundation/ports.ts';
 
 const SCRIPT = "require(process.argv[1]); process.stdout.write('loaded');";
 const PROBE_TIMEOUT_MS = 30_000;

@@ -12,9 +12,15 @@
  * Opening reads every row key to build the filter and find incomplete flushes. This takes a few seconds per
  * million rows.
  */
-import { KvError } from '../../errors.ts';
-import type { Ports, Timers } from '../../ports.ts';
-import type { AppliedState, ScanPage, ScanRequest, StoredRecord, VersionsRequest } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, Timers } from '../../foundation/ports.ts';
+import type {
+  AppliedState,
+  ScanPage,
+  ScanRequest,
+  StoredRecord,
+  VersionsRequest,
+} from '../../foundation/record.ts';
 import type { Disk } from '../disk/disk.ts';
 import { SerialLock } from '../serial_lock.ts';
 import { TimeSlice } from '../time_slice.ts';

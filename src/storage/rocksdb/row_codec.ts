@@ -20,8 +20,8 @@
  * - Among the rows of one version, the newest flush sorts first.
  * - No two flushes write the same row.
  */
-import { KvError } from '../../errors.ts';
-import { type AppliedState, FLAG_TOMBSTONE, type StoredRecord } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { type AppliedState, FLAG_TOMBSTONE, type StoredRecord } from '../../foundation/record.ts';
 import { crc32 } from '../crc32.ts';
 
 const FORMAT = 1;

@@ -6,7 +6,7 @@
  * - Rows of a flush after `lastFlush` are skipped, so results contain only completed flushes.
  * - If a version has several rows, the one from the newest flush wins.
  */
-import type { ScanPage, ScanRequest, StoredRecord, VersionsRequest } from '../../record.ts';
+import type { ScanPage, ScanRequest, StoredRecord, VersionsRequest } from '../../foundation/record.ts';
 import { type LevelDatabase, type LevelIterator, type LevelRange, rocksDbError } from './level_binding.ts';
 import {
   boundAfterKey,

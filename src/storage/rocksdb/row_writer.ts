@@ -3,8 +3,8 @@
  *
  * `put` copies a record's bytes and keeps no reference to engine memory.
  */
-import type { KvError } from '../../errors.ts';
-import type { StoredRecord } from '../../record.ts';
+import type { KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import { type LevelBatch, type LevelDatabase, rocksDbError } from './level_binding.ts';
 import { encodeRowKey, encodeRowValue } from './row_codec.ts';
 

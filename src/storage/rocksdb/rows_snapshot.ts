@@ -2,8 +2,8 @@
  * A consistent view of all records as of a flush: one RocksDB iterator, which keeps its database open until
  * it is released.
  */
-import { KvError } from '../../errors.ts';
-import type { AppliedState, StoredRecord } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { AppliedState, StoredRecord } from '../../foundation/record.ts';
 import type { TreeSnapshot } from '../tree.ts';
 import type { Generation } from './generation.ts';
 import { everyRow, NEXT, type RowPass, STOP } from './row_reader.ts';

@@ -17,7 +17,7 @@
  * - A reader that loads the visible revision before the list finds every version up to that revision, either
  *   in the listed memtables or in the tree published before the list.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { epochWords } from './epochs.ts';
 
 const CLOSED = 0;

@@ -16,7 +16,7 @@
  * - Only the writer changes word 0.
  * - Only a reader changes its own word, until its thread exits.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 const WORDS_PER_LINE = 16;
 const IDLE = 0;

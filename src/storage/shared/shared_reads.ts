@@ -8,7 +8,7 @@
  * - A memtable is removed from the list before it is retired (engine_layers.ts), and is reused only after all
  *   readers have left that epoch.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { SharedTree, SharedTreeSlot } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
 import { ControlWriter, epochsOf, MAX_READERS } from './control_block.ts';

@@ -5,7 +5,7 @@
  * - Lookup results are valid only between `enter` and `leave`.
  * - No call waits for the engine's thread.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { MemtableMemory } from '../memtable/memtable_memory.ts';
 import { MemtableReads } from '../memtable/memtable_reads.ts';
 import { ControlReader, epochsOf } from './control_block.ts';

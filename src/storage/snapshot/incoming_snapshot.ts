@@ -8,7 +8,7 @@
  * - At most MAX_PENDING_BYTES are buffered. Further chunks are ignored, and the sender resends them.
  * - The content is untrusted until `finish` verifies all of it, which also detects bytes lost in a crash.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import { openSnapshot, verifyBlocks } from './snapshot_reader.ts';
 

@@ -10,8 +10,8 @@
  * The encoder's output is canonical. The decoder checks all lengths against the end of the buffer and all
  * numbers against MAX_SAFE_INTEGER.
  */
-import { KvError } from '../../errors.ts';
-import type { StoredRecord } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 
 const LEASE = 0x80;
 const EXPIRES = 0x40;

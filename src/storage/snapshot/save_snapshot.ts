@@ -4,7 +4,7 @@
  * The data goes to a temporary file, which is synced, checked and renamed. The target holds either its old
  * content or a complete snapshot. A failure removes the temporary file.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
 import { openPortable } from './trailer.ts';
 

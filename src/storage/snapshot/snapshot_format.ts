@@ -14,9 +14,9 @@
  */
 
 import { crc32 } from 'node:zlib';
-import { KvError } from '../../errors.ts';
 import { viewOf } from '../../foundation/byte_views.ts';
-import type { AppliedState } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { AppliedState } from '../../foundation/record.ts';
 import { isNewer } from '../newer_format.ts';
 import { MAX_RECORD_BYTES } from './record_codec.ts';
 

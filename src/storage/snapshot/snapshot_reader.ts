@@ -5,8 +5,8 @@
  * complete only after the footer is read.
  */
 
-import { corruptFile, KvError } from '../../errors.ts';
-import { type AppliedState, compareKeys, type StoredRecord } from '../../record.ts';
+import { corruptFile, KvError } from '../../foundation/errors.ts';
+import { type AppliedState, compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
 import { newerFormatError } from '../newer_format.ts';
 import { readBytes } from './read_bytes.ts';

@@ -15,7 +15,7 @@
  * - If a transfer restarts from offset 0, the snapshot is verified and deleted if corrupt. Otherwise it would
  *   be resent forever.
  */
-import { isCorruptionError, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import { makeDurableDirectory } from '../disk/durable_directory.ts';
 import { SerialLock } from '../serial_lock.ts';

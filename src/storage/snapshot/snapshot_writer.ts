@@ -6,8 +6,13 @@
  * - Memory use is about one page plus WRITE_BYTES.
  * - On failure the partial file is removed.
  */
-import { isError, KvError } from '../../errors.ts';
-import { type AppliedState, compareKeys, type MaybePromise, type StoredRecord } from '../../record.ts';
+import { isError, KvError } from '../../foundation/errors.ts';
+import {
+  type AppliedState,
+  compareKeys,
+  type MaybePromise,
+  type StoredRecord,
+} from '../../foundation/record.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
 import { encodeRecord, recordSizeBound } from './record_codec.ts';
 import {

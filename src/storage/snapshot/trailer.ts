@@ -12,7 +12,7 @@
  */
 
 import { createHash } from 'node:crypto';
-import { corruptFile } from '../../errors.ts';
+import { corruptFile } from '../../foundation/errors.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
 import { readBytes } from './read_bytes.ts';
 import { BLOCK_HEADER_BYTES, decodeBlockHeader, FOOTER_BYTES } from './snapshot_format.ts';

@@ -11,8 +11,8 @@
  * - A table known to be damaged is excluded from all later compactions.
  */
 
-import { KvError } from '../../errors.ts';
-import type { Ports, TimerHandle } from '../../ports.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
 import {
   type Compaction,

@@ -5,7 +5,7 @@
  * - Only the first damage found in each table is recorded.
  * - A table that has left the tree is not listed.
  */
-import type { KvError } from '../../errors.ts';
+import type { KvError } from '../../foundation/errors.ts';
 import { parseTableName } from './format/format.ts';
 import type { Levels } from './format/levels.ts';
 

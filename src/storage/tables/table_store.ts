@@ -12,10 +12,10 @@
  * - If a change has an unknown outcome on disk, such as a failed sync, all later changes are rejected: a
  *   retry could hide lost data. Reads continue.
  */
-import { KvError, messageOf } from '../../errors.ts';
-import { Histogram, SYNC_BOUNDS } from '../../observability/metrics/instruments.ts';
-import type { Clock, Ports } from '../../ports.ts';
-import type { AppliedState } from '../../record.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import { Histogram, SYNC_BOUNDS } from '../../foundation/observability/metrics/instruments.ts';
+import type { Clock, Ports } from '../../foundation/ports.ts';
+import type { AppliedState } from '../../foundation/record.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
 import { makeDurableDirectory } from '../disk/durable_directory.ts';
 import { SerialLock } from '../serial_lock.ts';

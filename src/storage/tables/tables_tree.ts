@@ -14,8 +14,8 @@
  *   never gets a valid checksum.
  */
 
-import { isCorruptionError, KvError } from '../../errors.ts';
-import type { Ports } from '../../ports.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type {
   AppliedState,
   MaybePromise,
@@ -23,7 +23,7 @@ import type {
   ScanRequest,
   StoredRecord,
   VersionsRequest,
-} from '../../record.ts';
+} from '../../foundation/record.ts';
 import type { Disk } from '../disk/disk.ts';
 import type { MemoryTail } from '../memtable/touch_pages.ts';
 import { SerialLock } from '../serial_lock.ts';

@@ -8,7 +8,7 @@
  *   keys.
  */
 
-import { compareKeys, type KeyRange, keyAfter } from '../../record.ts';
+import { compareKeys, type KeyRange, keyAfter } from '../../foundation/record.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import type { WasmBuild } from '../wasm_module.ts';
 import {

@@ -8,8 +8,8 @@
  * - A tree without damage can be opened and read completely.
  * - Unreferenced files are only notes: a crash may leave them, and the next startup deletes them.
  */
-import { KvError } from '../../errors.ts';
-import type { AppliedState, KeyRange } from '../../record.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { AppliedState, KeyRange } from '../../foundation/record.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
 import { parseTableName, tablePath } from './format/format.ts';
 import { MANIFEST_NAME, MANIFEST_TEMPORARY_NAME, type Manifest, readManifest } from './format/manifest.ts';

@@ -11,7 +11,7 @@
  * - An error loses the frame boundary, so the decoder ignores all later input.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { FrameSplitter } from './frame_splitter.ts';
 
 export const FRAME_HEADER_BYTES = 4;

@@ -2,7 +2,7 @@
  * Bounds the number of values in a request. Two bytes can encode an object, so a limit in bytes alone
  * would let one request fill the heap.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 
 /** The limit of operations applies to each of a transaction's comparisons and two branches. */
 const ITEMS_PER_OPERATION = 3;

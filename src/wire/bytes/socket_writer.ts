@@ -6,7 +6,7 @@
  *
  * Invariant: the writer reuses a buffer only after it has seen the socket's queue empty.
  */
-import type { ByteStream } from '../../streams/byte_stream.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { ByteWriter } from './varint.ts';
 
 const INITIAL_BUFFER_BYTES = 16 * 1024;

@@ -11,8 +11,8 @@
  * - A length is checked against the remaining input before any allocation.
  */
 
-import { KvError } from '../../errors.ts';
 import { copyBytes } from '../../foundation/copy_bytes.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { tooManyValues } from './request_size.ts';
 
 const TWO_32 = 0x1_0000_0000;

@@ -23,9 +23,10 @@
  * Decoders throw KvError PROTOCOL on malformed input and return views into the frame. Newer releases may
  * append fields to hello and welcome.
  */
+
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
-import type { TraceContext } from '../../observability/tracing/tracer.ts';
-import type { StoredRecord } from '../../record.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import {
   decodeEvent,

@@ -11,8 +11,8 @@
  * - A payload is a view that stays valid as long as it is referenced.
  */
 
-import { KvError } from '../../errors.ts';
 import { u32At } from '../../foundation/byte_views.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { FrameSplitter, LENGTH_BYTES } from '../bytes/frame_splitter.ts';
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
 

@@ -9,11 +9,12 @@
  *   an action.
  * - Every release that supports roles stores, replicates and restores these grants like any other.
  */
-import { KvError } from '../../errors.ts';
+
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { compareKeys } from '../../foundation/record.ts';
 import type { Grant } from '../../kv/model/auth_types.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
-import { compareKeys } from '../../record.ts';
 
 /** All actions, in display order. */
 export const ACTIONS = [

@@ -24,6 +24,8 @@
  *   allocating.
  * - `decodeAuthState` returns views into its input.
  */
+
+import { compareKeys } from '../../foundation/record.ts';
 import type {
   AuthChange,
   AuthState,
@@ -33,7 +35,6 @@ import type {
   UserState,
 } from '../../kv/model/auth_types.ts';
 import { MAX_HASH_BYTES, MAX_NAME_BYTES, SECRET_BYTES } from '../../kv/model/auth_types.ts';
-import { compareKeys } from '../../record.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
 
 const CHANGES = [

@@ -23,7 +23,8 @@
  * Decoded keys and values are views.
  */
 
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { compareKeys } from '../../foundation/record.ts';
 import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
 import type {
   Command,
@@ -35,7 +36,6 @@ import type {
   WriteId,
 } from '../../kv/model/command.ts';
 import { SPACE_USER, USER_SPACE_END } from '../../kv/model/keyspace.ts';
-import { compareKeys } from '../../record.ts';
 import { ByteReader, ByteWriter, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
 import { readAuthChange, writeAuthChange } from './auth_codec.ts';
 import { checkLeaseId, readLeaseCommand, writeLeaseCommand } from './lease_codec.ts';

@@ -11,8 +11,9 @@
  * - Commands (command_codec.ts) are embedded unchanged.
  * - An entry has at least one command.
  */
-import { KvError } from '../../errors.ts';
+
 import { copyBytes } from '../../foundation/copy_bytes.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import { ByteReader, MAX_VARINT_BYTES, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
 import { decodeLimits, isLimitsRecord } from './entry_limits.ts';

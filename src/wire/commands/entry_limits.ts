@@ -12,7 +12,7 @@
  *
  * Invariants: a limits record produces no result, and clients cannot send one.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import { ByteReader, ByteWriter } from '../bytes/varint.ts';

@@ -15,7 +15,7 @@
  * Invariants: lease IDs in the state are unique and nonzero. Times are safe integers. A TTL never exceeds its
  * limit.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { LeaseCommand } from '../../kv/model/command.ts';
 import { LEASE_ROW_BYTES, type LeasesState, NO_LEASES } from '../../kv/model/lease_state.ts';
 import { ByteReader, type ByteWriter, malformed, putVarint, varintBytes } from '../bytes/varint.ts';

@@ -20,7 +20,7 @@
  *   cannot express the request.
  * - Decoding allows at most `MAX_TXN_DEPTH` nested transactions.
  */
-import { KvError } from '../../errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import type { Compare, DeleteOp, Operation, PutOp, RangeOp, TxnBody } from '../../kv/model/command.ts';
 import { MAX_TXN_DEPTH } from '../../kv/model/limits.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';

@@ -16,10 +16,11 @@
  * - Decoding rejects states that the state machine cannot produce.
  * - Prefixes decoded from the section are copies. Those decoded from commands are views.
  */
+
+import { compareKeys } from '../../foundation/record.ts';
 import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { QuotaCommand, QuotaCountedCommand, QuotaLimits } from '../../kv/model/quota_command.ts';
 import { MAX_QUOTAS, type QuotaState } from '../../kv/quotas.ts';
-import { compareKeys } from '../../record.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
 
 export const KIND_QUOTA = 15;

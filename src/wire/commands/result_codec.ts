@@ -22,7 +22,8 @@
  *
  * Invariant: decoding allows at most `MAX_TXN_DEPTH` nested transactions.
  */
-import { errorCodeOf, errorNumber, KvError } from '../../errors.ts';
+import { errorCodeOf, errorNumber, KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import type {
   CommandResult,
   KvEvent,
@@ -31,7 +32,6 @@ import type {
   TxnResult,
 } from '../../kv/model/command.ts';
 import { MAX_TXN_DEPTH } from '../../kv/model/limits.ts';
-import type { StoredRecord } from '../../record.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import { readLease } from './lease_codec.ts';
 import { KIND_ALARMS_RESULT, readAlarms, writeAlarms } from './maintenance_codec.ts';

@@ -4,11 +4,12 @@
  *
  * All keys use the stored encoding (kv/model/keyspace.ts).
  */
+
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { KvEvent, RangeSelection } from '../../kv/model/command.ts';
 import type { Alarm } from '../../kv/model/maintenance_command.ts';
 import type { WatchFilters } from '../../kv/watch/watch_hub.ts';
 import type { Role } from '../../raft/types.ts';
-import type { StoredRecord } from '../../record.ts';
 
 /**
  * Consistency level of a read:

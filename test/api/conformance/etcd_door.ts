@@ -37,7 +37,7 @@ import {
 import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/grpc/messages/watch.ts';
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
 import type { KeySelection } from '../../../src/client/types/store_types.ts';
-import { type ErrorCode, KvError } from '../../../src/errors.ts';
+import { type ErrorCode, KvError } from '../../../src/foundation/errors.ts';
 import { prefixEnd } from '../../../src/kv/model/keyspace.ts';
 import { bytes, text } from '../../bytes.ts';
 import {

@@ -5,7 +5,7 @@
 import { createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
 import { ROUTE_BY_CALL } from '../../../src/api/nats/json_routes.ts';
 import { RouteTable } from '../../../src/api/rest/routing/route_table.ts';
-import { subjectsOf } from '../../../src/nats/subjects.ts';
+import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
 
 export type Fetch = (
   url: string,

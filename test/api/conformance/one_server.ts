@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createStore } from '../../../src/client/store.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
-import { type ConfigInput, parseConfig } from '../../../src/config.ts';
-import { EmbeddedChannel } from '../../../src/embedded/embedded_channel.ts';
-import { type Logger, silentLogger } from '../../../src/observability/logger.ts';
+import { type Logger, silentLogger } from '../../../src/foundation/observability/logger.ts';
+import { type ConfigInput, parseConfig } from '../../../src/foundation/settings/config.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { type Server, startServer } from '../../../src/server.ts';
+import { EmbeddedChannel } from '../../../src/wiring/embedded/embedded_channel.ts';
 
 export interface TestServer {
   readonly server: Server;

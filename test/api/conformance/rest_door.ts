@@ -3,7 +3,7 @@
  * single-operation transaction.
  */
 import type { KeySelection } from '../../../src/client/types/store_types.ts';
-import type { ErrorCode } from '../../../src/errors.ts';
+import type { ErrorCode } from '../../../src/foundation/errors.ts';
 import { leaseText } from '../../../src/wire/commands/lease_codec.ts';
 import {
   type Door,

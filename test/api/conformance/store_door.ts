@@ -6,7 +6,7 @@ import type {
   TxnOperation,
   TxnOperationResult,
 } from '../../../src/client/types/store_types.ts';
-import { type ErrorCode, KvError } from '../../../src/errors.ts';
+import { type ErrorCode, KvError } from '../../../src/foundation/errors.ts';
 import {
   type Door,
   type DoorCompare,

@@ -19,7 +19,7 @@ import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/ap
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
 import { http1Server } from '../../../src/api/http/http1.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
-import { parseConfig } from '../../../src/config.ts';
+import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { test } from '../../suite.ts';
 import { SAMPLE_ALARM } from '../fake_maintenance.ts';

@@ -4,8 +4,8 @@ import { Http2Connection, type Http2Options } from '../../../src/api/http2/conne
 import type { RequestHead } from '../../../src/api/http2/request_head.ts';
 import type { Http2Stream } from '../../../src/api/http2/stream.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
-import type { ByteStream } from '../../../src/streams/byte_stream.ts';
-import { listenTcp } from '../../../src/streams/net_streams.ts';
+import type { ByteStream } from '../../../src/foundation/streams/byte_stream.ts';
+import { listenTcp } from '../../../src/foundation/streams/net_streams.ts';
 import { testPorts } from '../../virtual_time.ts';
 
 export interface TestRequest {

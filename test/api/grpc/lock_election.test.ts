@@ -10,7 +10,7 @@ import * as assert from 'uvu/assert';
 import { LockRequest } from '../../../src/api/grpc/messages/lease.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { connect } from '../../../src/connect.ts';
-import { silentLogger } from '../../../src/observability/logger.ts';
+import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
 import { base64 } from '../../bytes.ts';
 import { test } from '../../suite.ts';

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { RangeRequest, RangeResponse } from '../../../src/api/grpc/messages/kv.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
-import { silentLogger } from '../../../src/observability/logger.ts';
+import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
 import { base64 } from '../../bytes.ts';
 import { test } from '../../suite.ts';

@@ -16,7 +16,7 @@ import * as watch from '../../../src/api/grpc/messages/watch.ts';
 import { fromJson, toJson, writeJson } from '../../../src/api/grpc/protobuf/json.ts';
 import { type GenericMessage, MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { test } from '../../suite.ts';
 
 const require = createRequire(import.meta.url);

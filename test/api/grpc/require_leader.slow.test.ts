@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:http2';
 import * as assert from 'uvu/assert';
-import { silentLogger } from '../../../src/observability/logger.ts';
+import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { freePorts } from '../../free_ports.ts';

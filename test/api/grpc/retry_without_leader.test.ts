@@ -8,8 +8,8 @@ import { PutRequest, PutResponse, RangeRequest, RangeResponse } from '../../../s
 import { type CallContext, type Method, unary } from '../../../src/api/grpc/method.ts';
 import { retryingService } from '../../../src/api/grpc/services/context/retry_without_leader.ts';
 import { LazySignal } from '../../../src/api/lazy_signal.ts';
-import { KvError } from '../../../src/errors.ts';
-import type { Ports } from '../../../src/ports.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import type { Ports } from '../../../src/foundation/ports.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { test } from '../../suite.ts';
 

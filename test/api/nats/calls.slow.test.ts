@@ -2,8 +2,8 @@
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
+import { encodeOpen } from '../../../src/foundation/nats/packet.ts';
 import { storedKey } from '../../../src/kv/model/keyspace.ts';
-import { encodeOpen } from '../../../src/nats/packet.ts';
 import { ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readMembers, readStatus } from '../../../src/wire/client/client_admin_codec.ts';
 import { readGetResponse, readPage, writeScan } from '../../../src/wire/client/client_codec.ts';

@@ -4,9 +4,9 @@ import type { MessageStream } from '../../../src/api/nats/replies/message_stream
 import { MessageStreams } from '../../../src/api/nats/replies/message_streams.ts';
 import { ResponseOutput } from '../../../src/api/nats/replies/response_output.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
-import type { KvError } from '../../../src/errors.ts';
-import type { BusMessage, BusSubscription } from '../../../src/nats/bus.ts';
-import { subjectsOf } from '../../../src/nats/subjects.ts';
+import type { KvError } from '../../../src/foundation/errors.ts';
+import type { BusMessage, BusSubscription } from '../../../src/foundation/nats/bus.ts';
+import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
 import { MemoryBus } from '../../nats/memory_bus.ts';
 import { test } from '../../suite.ts';
 import { TestTime } from '../../test_time.ts';

@@ -1,9 +1,9 @@
 /** Test fixture: a NATS server, a node connected to it, and a client that uses only the NATS library. */
 import { connect, createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
-import type { ConfigInput } from '../../../src/config.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
+import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import { storedKey } from '../../../src/kv/model/keyspace.ts';
-import { subjectsOf } from '../../../src/nats/subjects.ts';
 import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { writeGet } from '../../../src/wire/client/client_codec.ts';
 import { encodePut } from '../../../src/wire/commands/command_codec.ts';

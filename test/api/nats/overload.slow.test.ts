@@ -2,7 +2,7 @@
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { readGetResponse } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';

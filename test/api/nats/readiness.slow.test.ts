@@ -5,10 +5,10 @@
 import * as assert from 'uvu/assert';
 import { startNatsDoor } from '../../../src/api/nats/door.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
-import { parseConfig } from '../../../src/config.ts';
-import { KvError } from '../../../src/errors.ts';
-import { type BusMessage, isNoResponders } from '../../../src/nats/bus.ts';
-import { subjectsOf } from '../../../src/nats/subjects.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { type BusMessage, isNoResponders } from '../../../src/foundation/nats/bus.ts';
+import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
+import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { MemoryBus } from '../../nats/memory_bus.ts';
 import { test } from '../../suite.ts';
 import { settled, TestTime } from '../../test_time.ts';

@@ -3,7 +3,7 @@
 
 import { createInbox, type Msg } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../../src/errors.ts';
+import type { KvError } from '../../../src/foundation/errors.ts';
 import { prefixEnd, storedKey } from '../../../src/kv/model/keyspace.ts';
 import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readBatch, readPage, writeScan, writeWatch } from '../../../src/wire/client/client_codec.ts';

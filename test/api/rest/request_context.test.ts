@@ -1,7 +1,7 @@
 /** Tests that every service call of every route carries the request's id, trace context and address. */
 import * as assert from 'uvu/assert';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
-import { silentLogger } from '../../../src/observability/logger.ts';
+import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
 import type { ServiceCall } from '../../../src/service/pipeline.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';

@@ -1,6 +1,6 @@
 /** Tests the `Retry-After` header of retryable error responses. */
 import * as assert from 'uvu/assert';
-import { silentLogger } from '../../../src/observability/logger.ts';
+import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { startServer } from '../../../src/server.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';

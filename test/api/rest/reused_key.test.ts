@@ -1,6 +1,6 @@
 /** Tests that no node answers a request with the result of another that had the same `Idempotency-Key`. */
 import * as assert from 'uvu/assert';
-import { messageOf } from '../../../src/errors.ts';
+import { messageOf } from '../../../src/foundation/errors.ts';
 import { decodeState, encodeState } from '../../../src/wire/state_codec.ts';
 import { httpOf } from '../../client/options/http_in_process.ts';
 import { type ClusterLab, type LabNode, withLab } from '../../node/cluster_lab.ts';

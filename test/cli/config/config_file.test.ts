@@ -9,9 +9,9 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { readConfigFile } from '../../../src/cli/config/config_file.ts';
 import { effectiveSettings } from '../../../src/cli/config/effective_settings.ts';
-import type { ConfigInput } from '../../../src/config.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { readSecretFile } from '../../../src/foundation/secret_file.ts';
+import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import { test } from '../../suite.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'kvorum-config-'));

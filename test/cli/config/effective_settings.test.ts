@@ -14,8 +14,8 @@ import { knownSettings } from '../../../src/cli/config/known_settings.ts';
 import { readSettings } from '../../../src/cli/config/setting_options.ts';
 import { page as settingsPage } from '../../../src/cli/config/settings_page.ts';
 import { page as errorsPage } from '../../../src/cli/terminal/errors_page.ts';
-import { parseConfig } from '../../../src/config.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { test } from '../../suite.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'kvorum-settings-'));

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { type ClusterSample, viewOf } from '../../../src/cli/top/cluster_sample.ts';
 import { truncateTo, widthOf } from '../../../src/cli/top/text_width.ts';
 import { plainTable, topLines, type Window } from '../../../src/cli/top/top_lines.ts';
-import { oneLine } from '../../../src/observability/text_lines.ts';
+import { oneLine } from '../../../src/foundation/observability/text_lines.ts';
 import { memberHealthMetrics } from '../../../src/service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { test } from '../../suite.ts';

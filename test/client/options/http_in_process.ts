@@ -4,7 +4,7 @@ import { gateway } from '../../../src/api/grpc/gateway/gateway.ts';
 import { etcdMethods } from '../../../src/api/grpc/services/methods.ts';
 import { type HttpResponse, splitUrl } from '../../../src/api/http/exchange.ts';
 import { restDoor } from '../../../src/api/rest/rest_door.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { maxRequestValues } from '../../../src/wire/bytes/request_size.ts';
 import type { World } from './world.ts';

@@ -10,7 +10,7 @@ import { ROUTES } from '../../../src/api/rest/routes.ts';
 import type { Route } from '../../../src/api/rest/routing/route.ts';
 import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
-import type { BusMessage } from '../../../src/nats/bus.ts';
+import type { BusMessage } from '../../../src/foundation/nats/bus.ts';
 import { codeOf, codeOfSync, failureOf, rejects } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { until } from '../../waiting.ts';

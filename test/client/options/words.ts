@@ -11,12 +11,12 @@ const TYPE_FILES = ['store', 'call', 'lease', 'lock', 'auth', 'maintenance', 'sn
 const OTHER_TYPES: Readonly<Record<string, readonly string[]>> = {
   'src/embedded.ts': ['OpenOptions', 'EmbeddedStore'],
   'src/client/connect.ts': ['ConnectOptions', 'NatsConnectOptions'],
-  'src/nats/nats_options.ts': ['NatsOptions'],
-  'src/tls/tls_options.ts': ['TlsOptions'],
-  'src/observability/tracing/otel_tracer.ts': ['OtelTracerOptions'],
+  'src/foundation/nats/nats_options.ts': ['NatsOptions'],
+  'src/security/tls/tls_options.ts': ['TlsOptions'],
+  'src/foundation/observability/tracing/otel_tracer.ts': ['OtelTracerOptions'],
   'src/server.ts': ['ServerOptions'],
-  'src/server/founders.ts': ['Founders'],
-  'src/threads/reader.ts': ['ReaderPutOptions', 'ReaderSnapshot'],
+  'src/wiring/server/founders.ts': ['Founders'],
+  'src/api/threads/reader.ts': ['ReaderPutOptions', 'ReaderSnapshot'],
 };
 /** Words of Redis, etcd, Deno KV, Cloudflare KV, LevelDB, Consul and S3, spelt as they are there. */
 const FOREIGN =

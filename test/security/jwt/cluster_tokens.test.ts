@@ -2,8 +2,8 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { chmodSync, rmSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { parseConfig } from '../../../src/config.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import type { JwtTokens } from '../../../src/security/jwt/jwt_port.ts';
 import { openJwtTokens } from '../../../src/security/jwt/jwt_tokens.ts';
 import { killAll, temporaryDirectory } from '../../end_to_end/processes.ts';

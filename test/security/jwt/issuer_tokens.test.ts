@@ -3,8 +3,8 @@
  * and recovery.
  */
 import * as assert from 'uvu/assert';
-import { type ConfigInput, parseConfig } from '../../../src/config.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { type ConfigInput, parseConfig } from '../../../src/foundation/settings/config.ts';
 import type { JwtTokens } from '../../../src/security/jwt/jwt_port.ts';
 import { openJwtTokens } from '../../../src/security/jwt/jwt_tokens.ts';
 import { killAll, temporaryDirectory } from '../../end_to_end/processes.ts';

@@ -1,10 +1,10 @@
 /** Compares the linearizability checker with a brute-force checker on thousands of small random histories. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { checkHistory } from '../../../src/history/linearizability.ts';
-import { type HistoryEvent, type Operation, operationsOf } from '../../../src/history/model/history.ts';
-import { canonical, type JsonValue } from '../../../src/history/model/json_value.ts';
-import { CAS_REGISTER, KV, type Model, REGISTER } from '../../../src/history/model/models.ts';
+import { checkHistory } from '../../../src/sim/history/linearizability.ts';
+import { type HistoryEvent, type Operation, operationsOf } from '../../../src/sim/history/model/history.ts';
+import { canonical, type JsonValue } from '../../../src/sim/history/model/json_value.ts';
+import { CAS_REGISTER, KV, type Model, REGISTER } from '../../../src/sim/history/model/models.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { bruteForce, simulate } from './histories.ts';

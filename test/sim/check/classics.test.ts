@@ -1,10 +1,10 @@
 /** Hand-written histories: valid ones that every checker must accept, and anomalies seen in real stores. */
 
 import * as assert from 'uvu/assert';
-import { checkHistory } from '../../../src/history/linearizability.ts';
-import type { HistoryEvent } from '../../../src/history/model/history.ts';
-import type { JsonValue } from '../../../src/history/model/json_value.ts';
-import type { Model } from '../../../src/history/model/models.ts';
+import { checkHistory } from '../../../src/sim/history/linearizability.ts';
+import type { HistoryEvent } from '../../../src/sim/history/model/history.ts';
+import type { JsonValue } from '../../../src/sim/history/model/json_value.ts';
+import type { Model } from '../../../src/sim/history/model/models.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { simulate } from './histories.ts';

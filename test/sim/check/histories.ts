@@ -2,9 +2,9 @@
  * Generates histories for the checker tests: random, from a correct store, or hand-written. Also provides a
  * brute-force reference checker.
  */
-import type { HistoryEvent, Operation } from '../../../src/history/model/history.ts';
-import type { JsonValue } from '../../../src/history/model/json_value.ts';
-import type { Model } from '../../../src/history/model/models.ts';
+import type { HistoryEvent, Operation } from '../../../src/sim/history/model/history.ts';
+import type { JsonValue } from '../../../src/sim/history/model/json_value.ts';
+import type { Model } from '../../../src/sim/history/model/models.ts';
 
 /**
  * Tries every order of every subset of the operations, without memoisation or shortcuts. Practical for up to

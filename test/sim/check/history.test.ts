@@ -1,10 +1,10 @@
 /** Tests history parsing: accepted input, and the error messages for invalid input. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
-import { checkHistory } from '../../../src/history/linearizability.ts';
-import { parseHistory } from '../../../src/history/model/history.ts';
-import { detectModel } from '../../../src/history/model/models.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { checkHistory } from '../../../src/sim/history/linearizability.ts';
+import { parseHistory } from '../../../src/sim/history/model/history.ts';
+import { detectModel } from '../../../src/sim/history/model/models.ts';
 import { test } from '../../suite.ts';
 
 /** Returns the error message for an invalid history or model. */

@@ -4,13 +4,13 @@
  */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { checkHistory } from '../../../src/history/linearizability.ts';
-import { isIrrelevant } from '../../../src/history/model/compiled.ts';
-import { type Operation, operationsOf } from '../../../src/history/model/history.ts';
-import type { JsonValue } from '../../../src/history/model/json_value.ts';
-import { KV } from '../../../src/history/model/models.ts';
-import { dependents } from '../../../src/history/search/dependents.ts';
-import { operationsFrom, startValues } from '../../../src/history/search/window.ts';
+import { checkHistory } from '../../../src/sim/history/linearizability.ts';
+import { isIrrelevant } from '../../../src/sim/history/model/compiled.ts';
+import { type Operation, operationsOf } from '../../../src/sim/history/model/history.ts';
+import type { JsonValue } from '../../../src/sim/history/model/json_value.ts';
+import { KV } from '../../../src/sim/history/model/models.ts';
+import { dependents } from '../../../src/sim/history/search/dependents.ts';
+import { operationsFrom, startValues } from '../../../src/sim/history/search/window.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { bruteForce, type HistoryPlan, simulate } from './histories.ts';

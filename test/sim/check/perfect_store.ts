@@ -14,7 +14,7 @@ import type {
   Step,
   StepResult,
   WatcherRecord,
-} from '../../../src/history/events/observations.ts';
+} from '../../../src/sim/history/events/observations.ts';
 import { seeded } from '../../seeded.ts';
 
 export interface PerfectRun {

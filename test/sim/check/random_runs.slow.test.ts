@@ -4,7 +4,7 @@
  */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { OperationRecord } from '../../../src/history/events/observations.ts';
+import type { OperationRecord } from '../../../src/sim/history/events/observations.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { allViolations } from './all_checks.ts';

@@ -6,8 +6,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { checkHistory } from '../../../src/history/linearizability.ts';
-import { type HistoryEvent, operationsOf } from '../../../src/history/model/history.ts';
+import { checkHistory } from '../../../src/sim/history/linearizability.ts';
+import { type HistoryEvent, operationsOf } from '../../../src/sim/history/model/history.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { type HistoryPlan, simulate } from './histories.ts';

@@ -4,11 +4,11 @@
  */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { checkHistory } from '../../../src/history/linearizability.ts';
-import { type HistoryEvent, type Operation, operationsOf } from '../../../src/history/model/history.ts';
-import type { JsonValue } from '../../../src/history/model/json_value.ts';
-import type { Model } from '../../../src/history/model/models.ts';
-import { transactionsOf, txnModel } from '../../../src/history/transactions/txn_history.ts';
+import { checkHistory } from '../../../src/sim/history/linearizability.ts';
+import { type HistoryEvent, type Operation, operationsOf } from '../../../src/sim/history/model/history.ts';
+import type { JsonValue } from '../../../src/sim/history/model/json_value.ts';
+import type { Model } from '../../../src/sim/history/model/models.ts';
+import { transactionsOf, txnModel } from '../../../src/sim/history/transactions/txn_history.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { bruteForce } from './histories.ts';

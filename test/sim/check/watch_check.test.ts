@@ -1,9 +1,9 @@
 /** Tests the watch checker on hand-written streams: gaps, resumption and termination. */
 
 import * as assert from 'uvu/assert';
-import { EventHistory } from '../../../src/history/events/event_history.ts';
-import type { EventSeen, WatcherRecord } from '../../../src/history/events/observations.ts';
-import { checkWatches } from '../../../src/history/guarantees/watch_check.ts';
+import { EventHistory } from '../../../src/sim/history/events/event_history.ts';
+import type { EventSeen, WatcherRecord } from '../../../src/sim/history/events/observations.ts';
+import { checkWatches } from '../../../src/sim/history/guarantees/watch_check.ts';
 import { test } from '../../suite.ts';
 
 type Batch = readonly [revision: number, ...events: (readonly [revision: number, key: string])[]];

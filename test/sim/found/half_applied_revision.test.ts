@@ -5,10 +5,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import { isCorruptionError, KvError } from '../../../src/errors.ts';
+import { isCorruptionError, KvError } from '../../../src/foundation/errors.ts';
+import type { StoredRecord } from '../../../src/foundation/record.ts';
 import { StateMachine } from '../../../src/kv/state_machine.ts';
 import { WatchHub } from '../../../src/kv/watch/watch_hub.ts';
-import type { StoredRecord } from '../../../src/record.ts';
 import { bytes } from '../../bytes.ts';
 import { key, keyName, LIMITS, put, remove, txn, write } from '../../kv/commands.ts';
 import { PlainEngine } from '../../kv/plain_engine.ts';

@@ -6,7 +6,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { World } from '../../../src/sim.ts';
 import { test } from '../../suite.ts';
 

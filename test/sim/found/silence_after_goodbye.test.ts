@@ -5,7 +5,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 

@@ -6,7 +6,7 @@
 
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 

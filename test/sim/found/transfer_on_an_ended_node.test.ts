@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { World } from '../../../src/sim/world.ts';
 import { encodePut } from '../../../src/wire/commands/command_codec.ts';

@@ -1,7 +1,7 @@
 /** Tests `tryAppendSync`, which appends an entry synchronously from a buffer that the caller reuses. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { test } from '../../suite.ts';

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import type { Entry, HardState } from '../../../src/raft/types.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';

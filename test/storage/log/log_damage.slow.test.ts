@@ -5,7 +5,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';

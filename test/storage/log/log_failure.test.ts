@@ -3,7 +3,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import type { DiskFile } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';

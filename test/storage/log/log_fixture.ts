@@ -1,7 +1,7 @@
 /**
  * Shared fixtures for the log tests: virtual time, seeded randomness, entries and a log on an in-memory disk.
  */
-import type { Ports, TimerHandle } from '../../../src/ports.ts';
+import type { Ports, TimerHandle } from '../../../src/foundation/ports.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { SegmentedLog, type SegmentedLogOptions } from '../../../src/storage/log/segmented_log.ts';

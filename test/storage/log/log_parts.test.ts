@@ -3,7 +3,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { EntryCache } from '../../../src/storage/log/entry_cache.ts';

@@ -1,7 +1,7 @@
 /** Tests epoch-based reclamation with examples, against a model and across counter wraparound. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { EpochReader, Epochs, epochWords } from '../../../src/storage/shared/epochs.ts';
 import { test } from '../../suite.ts';
 

@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
-import { compareKeys, compareRecords, type StoredRecord } from '../../../src/record.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { compareKeys, compareRecords, type StoredRecord } from '../../../src/foundation/record.ts';
 import { type TableInfo, tablePath } from '../../../src/storage/tables/format/format.ts';
 import {
   type KeyBounds,

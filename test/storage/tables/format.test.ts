@@ -1,7 +1,7 @@
 /** Tests the codecs of a table's sections: values round-trip and invalid bytes are rejected. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { compareKeys } from '../../../src/record.ts';
+import { compareKeys } from '../../../src/foundation/record.ts';
 import {
   type Decoded,
   decodeFilter,

@@ -1,7 +1,7 @@
 /** Tests `Levels`, an immutable value that rejects invalid table layouts. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { compareKeys } from '../../../src/record.ts';
+import { compareKeys } from '../../../src/foundation/record.ts';
 import {
   bytesOfTables,
   LEVEL_COUNT,

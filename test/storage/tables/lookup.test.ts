@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { compareRecords, type StoredRecord } from '../../../src/record.ts';
+import { compareRecords, type StoredRecord } from '../../../src/foundation/record.ts';
 import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';

@@ -4,7 +4,7 @@
  */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import { DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';

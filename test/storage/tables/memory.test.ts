@@ -4,7 +4,7 @@
  */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { ExtentAllocator } from '../../../src/storage/tables/lookup/extent_allocator.ts';
 import {
   MAX_READERS,

@@ -1,7 +1,7 @@
 /** Tests each consumer of merged table runs. The read windows are tiny so that every code path runs. */
 
 import * as assert from 'uvu/assert';
-import type { StoredRecord } from '../../../src/record.ts';
+import type { StoredRecord } from '../../../src/foundation/record.ts';
 import { DONE, MergeCursor, MORE } from '../../../src/storage/tables/merge/merge_cursor.ts';
 import type { MergeBounds, TableSource } from '../../../src/storage/tables/merge/merge_input.ts';
 import { MergeMemory, MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.ts';

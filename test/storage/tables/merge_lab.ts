@@ -3,7 +3,12 @@
  * into runs as by flushes and compactions.
  */
 
-import { compareKeys, compareRecords, FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
+import {
+  compareKeys,
+  compareRecords,
+  FLAG_TOMBSTONE,
+  type StoredRecord,
+} from '../../../src/foundation/record.ts';
 import { MemoryDisk, type MemoryDiskOptions } from '../../../src/storage/disk/memory_disk.ts';
 import { FULL } from '../../../src/storage/tables/format/block_layout.ts';
 import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format/format.ts';

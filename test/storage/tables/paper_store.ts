@@ -3,7 +3,7 @@
  * long histories quickly.
  */
 import * as assert from 'uvu/assert';
-import { compareKeys } from '../../../src/record.ts';
+import { compareKeys } from '../../../src/foundation/record.ts';
 import {
   type Compaction,
   type CompactionOptions,

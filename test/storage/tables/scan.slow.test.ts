@@ -11,7 +11,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../../src/record.ts';
+} from '../../../src/foundation/record.ts';
 import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
 import { bytes } from '../../bytes.ts';
 import { seeded } from '../../seeded.ts';

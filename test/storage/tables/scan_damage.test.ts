@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
-import { compareRecords, type ScanRequest, type StoredRecord } from '../../../src/record.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { compareRecords, type ScanRequest, type StoredRecord } from '../../../src/foundation/record.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import { tablePath } from '../../../src/storage/tables/format/format.ts';
 import { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';

@@ -3,7 +3,7 @@
  * contents and a set that opens them.
  */
 
-import { compareKeys, compareRecords, type StoredRecord } from '../../../src/record.ts';
+import { compareKeys, compareRecords, type StoredRecord } from '../../../src/foundation/record.ts';
 import { type Disk, DiskError, type DiskFile } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { ADDED } from '../../../src/storage/tables/format/block_layout.ts';

@@ -3,7 +3,7 @@
  * block.
  */
 
-import { compareRecords, FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
+import { compareRecords, FLAG_TOMBSTONE, type StoredRecord } from '../../../src/foundation/record.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import {
   DESCRIPTOR,

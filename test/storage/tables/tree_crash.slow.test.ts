@@ -5,7 +5,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { StoredRecord } from '../../../src/record.ts';
+import type { StoredRecord } from '../../../src/foundation/record.ts';
 import type { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';

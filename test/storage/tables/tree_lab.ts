@@ -1,9 +1,14 @@
 /** Fixtures for `TablesTree` tests: a tree with small tables on an in-memory disk, and a reference model. */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
-import type { Ports } from '../../../src/ports.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import type { Ports } from '../../../src/foundation/ports.ts';
+import {
+  type AppliedState,
+  compareRecords,
+  copyRecord,
+  type StoredRecord,
+} from '../../../src/foundation/record.ts';
 import { realPorts } from '../../../src/real_ports.ts';
-import { type AppliedState, compareRecords, copyRecord, type StoredRecord } from '../../../src/record.ts';
 import { type Disk, DiskError } from '../../../src/storage/disk/disk.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { compareKeys } from '../../../src/record.ts';
+import { compareKeys } from '../../../src/foundation/record.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { test } from '../../suite.ts';

@@ -4,7 +4,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { compareKeys, type StoredRecord } from '../../../src/record.ts';
+import { compareKeys, type StoredRecord } from '../../../src/foundation/record.ts';
 import { ADDED, BLOCK, DESCRIPTOR } from '../../../src/storage/tables/format/block_layout.ts';
 import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';

@@ -6,7 +6,7 @@
  * runs again for each operation.
  */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';

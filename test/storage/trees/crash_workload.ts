@@ -2,7 +2,7 @@
  * A deterministic tree workload for the crash tests: flushes of every shape, compactions, checkpoints and
  * installs.
  */
-import type { StoredRecord } from '../../../src/record.ts';
+import type { StoredRecord } from '../../../src/foundation/record.ts';
 import { seeded } from '../../seeded.ts';
 import { RecordModel } from '../record_model.ts';
 import { flushRecords } from './flush_runs.ts';

@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
-import { copyRecord, type StoredRecord } from '../../../src/record.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { copyRecord, type StoredRecord } from '../../../src/foundation/record.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { Tree } from '../../../src/storage/tree.ts';

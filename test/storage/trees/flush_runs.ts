@@ -3,7 +3,7 @@
  * the flush ends.
  */
 
-import type { AppliedState, StoredRecord } from '../../../src/record.ts';
+import type { AppliedState, StoredRecord } from '../../../src/foundation/record.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
 import type { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';

@@ -3,7 +3,7 @@
  * yields at the same points. Timers fire when no other work is ready, earliest first and one per event loop
  * turn.
  */
-import type { Ports, TimerHandle } from '../../../src/ports.ts';
+import type { Ports, TimerHandle } from '../../../src/foundation/ports.ts';
 import { seeded } from '../../seeded.ts';
 
 const STEP_MS = 0.02;

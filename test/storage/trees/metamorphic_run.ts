@@ -1,7 +1,7 @@
 /** Runs a random program against a tree and compares every result with a reference model. */
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
-import { copyRecord, type StoredRecord } from '../../../src/record.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { copyRecord, type StoredRecord } from '../../../src/foundation/record.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import type { TreeSnapshot } from '../../../src/storage/tree.ts';
 import { seeded } from '../../seeded.ts';

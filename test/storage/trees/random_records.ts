@@ -2,7 +2,7 @@
  * Generates random writes like those of the state machine: transactions that write several keys at one
  * revision. The shapes stress blocks, tables and merges.
  */
-import { FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
+import { FLAG_TOMBSTONE, type StoredRecord } from '../../../src/foundation/record.ts';
 import { bytes } from '../../bytes.ts';
 import { type RecordModel, tombstone } from '../record_model.ts';
 

@@ -14,7 +14,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
-} from '../../../src/record.ts';
+} from '../../../src/foundation/record.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
 import { bytes } from '../../bytes.ts';
 import { formatRecord, formatRecords, RecordModel } from '../record_model.ts';

@@ -5,7 +5,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Ports } from '../../../src/ports.ts';
+import type { Ports } from '../../../src/foundation/ports.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { type Disk, DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';

@@ -5,9 +5,9 @@
  * The gateway also serves `/version`, `/metrics` and the health endpoints.
  */
 import { KnownOptions } from '../../../client/requests/known_options.ts';
-import { KvError } from '../../../errors.ts';
-import { PROMETHEUS_TYPE } from '../../../observability/metrics/text_format.ts';
-import type { MaybePromise } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { PROMETHEUS_TYPE } from '../../../foundation/observability/metrics/text_format.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import { type Caller, callerOf } from '../../../service/caller.ts';
 import type { RequestContext } from '../../../service/request_context.ts';
 import type { ResponseMemory, Service } from '../../../service/service.ts';

@@ -9,7 +9,7 @@
  *
  * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { decodeBase64 } from '../../base64.ts';
 import type { ByteOutput } from '../../http2/byte_output.ts';
 import {

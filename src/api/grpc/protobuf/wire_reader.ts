@@ -6,7 +6,7 @@
  *
  * The reader never reads past the end of the current message. Byte fields are views of the input.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { tooManyValues } from '../../../wire/bytes/request_size.ts';
 
 export const WIRE_VARINT = 0;

@@ -2,17 +2,18 @@
  * etcd's Election service, which runs the client-side election recipe on the server. The client keeps its own
  * lease alive.
  */
-import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
-import type { Ports } from '../../../ports.ts';
+
 import {
   dequeue,
   type QueueEntry,
   queueOf,
   readQueueHead,
   setEntryValue,
-} from '../../../recipes/lock_queue.ts';
-import { observeLeader } from '../../../recipes/observe.ts';
-import type { StoredRecord } from '../../../record.ts';
+} from '../../../client/recipes/lock_queue.ts';
+import { observeLeader } from '../../../client/recipes/observe.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import type { StoredRecord } from '../../../foundation/record.ts';
+import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';
 import { type Contender, recipeStoreOf } from '../../contender.ts';
 import { etcdError } from '../etcd_errors.ts';

@@ -1,5 +1,5 @@
 /** grpc.health.v1.Health. The node reports SERVING if it knows a leader and its disk accepts writes. */
-import type { Ports, TimerHandle } from '../../../ports.ts';
+import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { Service } from '../../../service/service.ts';
 import { HealthCheckRequest, HealthCheckResponse, ServingStatus } from '../messages/health.ts';
 import { type ServiceTable, type StreamCall, type StreamHandler, streaming, unary } from '../method.ts';

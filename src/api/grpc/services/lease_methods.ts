@@ -2,9 +2,10 @@
  * etcd's Lease service. etcd uses seconds and Kvorum milliseconds: the remaining TTL is rounded down, and the
  * granted TTL up.
  */
+
+import type { Ports } from '../../../foundation/ports.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
-import type { Ports } from '../../../ports.ts';
-import { INTERNAL_IDENTITY } from '../../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import type { Service } from '../../../service/service.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { write } from '../../write.ts';

@@ -3,8 +3,8 @@
  * alive.
  */
 
+import type { Ports } from '../../../foundation/ports.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
-import type { Ports } from '../../../ports.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { write } from '../../write.ts';
 import { LockRequest, LockResponse, UnlockRequest, UnlockResponse } from '../messages/lease.ts';

@@ -1,5 +1,5 @@
 /** Assembles all services and methods of the etcd door. */
-import type { Ports } from '../../../ports.ts';
+import type { Ports } from '../../../foundation/ports.ts';
 import type { Method, ServiceTable } from '../method.ts';
 import { authService } from './auth_methods.ts';
 import { clusterService } from './cluster_methods.ts';

@@ -2,8 +2,8 @@
  * Code shared by etcd's Lock and Election services: creating a `Contender` (api/contender.ts) and mapping its
  * errors.
  */
-import { KvError } from '../../../errors.ts';
-import type { Ports } from '../../../ports.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
 import type { Service } from '../../../service/service.ts';
 import { Contender } from '../../contender.ts';
 import type { CallContext } from '../method.ts';

@@ -1,8 +1,8 @@
 /**
  * Headers of NATS calls: case-insensitive lookup in requests, and the stream and error headers of responses.
  */
-import { KvError } from '../../../errors.ts';
-import type { BusMessage } from '../../../nats/bus.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { BusMessage } from '../../../foundation/nats/bus.ts';
 import { problemOf } from '../../rest/routing/problem.ts';
 
 export type Headers = Readonly<Record<string, string>>;

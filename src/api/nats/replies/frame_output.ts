@@ -3,10 +3,10 @@
  *
  * Invariant: a watch message holds at most one revision.
  */
-import type { KvError } from '../../../errors.ts';
-import type { Ports } from '../../../ports.ts';
-import type { Identity } from '../../../security/identity.ts';
+import type { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
 import { NATS_CALLER } from '../../../service/caller.ts';
+import type { Identity } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import { ByteWriter } from '../../../wire/bytes/varint.ts';
 import { endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../../wire/client/client_frames.ts';

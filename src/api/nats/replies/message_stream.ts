@@ -7,7 +7,7 @@
  * - The stream fails if a message stays unacknowledged for `ACK_TIMEOUT_MS`.
  * - The last message is marked as the end and needs no acknowledgement.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { END, HEARTBEAT, type Headers, SEQUENCE } from './call_headers.ts';
 import { BINARY_FORMAT, type ResponseFormat } from './response_format.ts';
 import type { ResponseOutput } from './response_output.ts';

@@ -4,10 +4,15 @@
  * A stream ends when its client is gone, an acknowledgement times out, or the NATS connection drops, which
  * may lose messages. After a drop the error is sent with a delay, because the client may be reconnecting too.
  */
-import { KvError } from '../../../errors.ts';
-import { type Bus, type BusMessage, type BusSubscription, isNoResponders } from '../../../nats/bus.ts';
-import type { Subjects } from '../../../nats/subjects.ts';
-import type { Ports, TimerHandle } from '../../../ports.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import {
+  type Bus,
+  type BusMessage,
+  type BusSubscription,
+  isNoResponders,
+} from '../../../foundation/nats/bus.ts';
+import type { Subjects } from '../../../foundation/nats/subjects.ts';
+import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import { HEARTBEAT_MS, MessageStream } from './message_stream.ts';
 import type { ResponseOutput } from './response_output.ts';
 

@@ -4,7 +4,7 @@
  * Bytes that the server has not yet read are charged to the response budget, once they reach a small
  * threshold.
  */
-import type { Bus, PublishOptions } from '../../../nats/bus.ts';
+import type { Bus, PublishOptions } from '../../../foundation/nats/bus.ts';
 import type { ConnectionBudget, ResponseBudget } from '../../response_budget.ts';
 import { errorHeaders, type Headers } from './call_headers.ts';
 import type { ResponseFormat } from './response_format.ts';

@@ -1,9 +1,9 @@
 /** Code shared by the REST lock and election routes: waiting in the lock queue and leaving it. */
 import * as z from 'zod';
-import { KvError } from '../../../errors.ts';
+import { dequeueLease, queueOf } from '../../../client/recipes/lock_queue.ts';
+import { WaitDeadline } from '../../../client/recipes/retry_backoff.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
-import { dequeueLease, queueOf } from '../../../recipes/lock_queue.ts';
-import { WaitDeadline } from '../../../recipes/retry_backoff.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { Contender, withWaitDeadline } from '../../contender.ts';
 import { LazySignal } from '../../lazy_signal.ts';

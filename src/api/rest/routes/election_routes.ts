@@ -2,8 +2,9 @@
  * REST routes for elections, under `/v1/elections`. They interoperate with `store.election` and etcd's
  * elections. The leader publishes an arbitrary value.
  */
-import { KvError } from '../../../errors.ts';
-import { queueOf, readQueueHead, setEntryValue } from '../../../recipes/lock_queue.ts';
+
+import { queueOf, readQueueHead, setEntryValue } from '../../../client/recipes/lock_queue.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { Entry, WriteResponse } from '../routing/components.ts';
 import { entryJson } from '../routing/entry_json.ts';
 import { keyInPath, leaseId } from '../routing/parameters.ts';

@@ -4,8 +4,8 @@
  * Invariant: all pages of a listing are read at the same revision, which the cursor carries.
  */
 import * as z from 'zod';
-import { KvError } from '../../../errors.ts';
-import { compareKeys, keyAfter } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { compareKeys, keyAfter } from '../../../foundation/record.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { component, Entry, flag, revision } from '../routing/components.ts';
 import { entryJson } from '../routing/entry_json.ts';

@@ -2,10 +2,10 @@
  * REST routes for single keys, under `/v1/kv`. The body is the raw value. A `GET` without a key in the path
  * or query lists keys.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { StoredRecord } from '../../../foundation/record.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
-import type { StoredRecord } from '../../../record.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
 import { keyReused, write } from '../../write.ts';

@@ -1,6 +1,6 @@
 /** REST routes for leases, under `/v1/leases`. A lease's keys are deleted together when it expires. */
 import * as z from 'zod';
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { write } from '../../write.ts';

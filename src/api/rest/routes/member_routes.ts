@@ -3,8 +3,8 @@
  * procedures.
  */
 import * as z from 'zod';
-import { isAddress } from '../../../config.ts';
 import { isPeerAddress } from '../../../foundation/address.ts';
+import { isAddress } from '../../../foundation/settings/config.ts';
 import { component, count } from '../routing/components.ts';
 import { wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';

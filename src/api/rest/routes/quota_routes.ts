@@ -2,7 +2,7 @@
  * REST routes for quotas, under `/v1/quotas`. A quota limits the data size and request rate of a key prefix.
  */
 import * as z from 'zod';
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import { component, count, encoding, revision, WriteResponse } from '../routing/components.ts';
 import { keyJson } from '../routing/entry_json.ts';

@@ -9,9 +9,9 @@
  * - A client that stops reading pauses the watch instead of growing the node's memory.
  */
 import * as z from 'zod';
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { keyAfter } from '../../../foundation/record.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
-import { keyAfter } from '../../../record.ts';
 import type { CallOptions, Service, WatchHandle } from '../../../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
 import type { HttpBodyStream, HttpResponse } from '../../http/exchange.ts';

@@ -5,8 +5,8 @@
  * resending a value that the client has. `If-Match` compares strongly, so a weak tag never matches there.
  */
 import * as z from 'zod';
+import type { StoredRecord } from '../../../foundation/record.ts';
 import type { Compare } from '../../../kv/model/command.ts';
-import type { StoredRecord } from '../../../record.ts';
 import { HttpProblem } from './problem.ts';
 import type { ParsedParams } from './route.ts';
 

@@ -5,9 +5,9 @@
 
 import type { z } from 'zod';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
+import type { StoredRecord } from '../../../foundation/record.ts';
 import type { KvEvent } from '../../../kv/model/command.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
-import type { StoredRecord } from '../../../record.ts';
 import { leaseText } from '../../../wire/commands/lease_codec.ts';
 import type { Entry, KeyName } from './components.ts';
 

@@ -2,8 +2,9 @@
  * The `Idempotency-Key` header. A write retried with the same key returns its original response and is not
  * applied again.
  */
-import type { Limits } from '../../../config.ts';
-import { KvError } from '../../../errors.ts';
+
+import { KvError } from '../../../foundation/errors.ts';
+import type { Limits } from '../../../foundation/settings/config.ts';
 import type { WriteId } from '../../../kv/model/command.ts';
 import { writeIdOf } from '../../../service/write_key.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';

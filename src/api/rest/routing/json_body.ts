@@ -1,8 +1,8 @@
 /** Parses JSON request bodies and validates them against a schema. */
 import type { z } from 'zod';
-import type { Limits } from '../../../config.ts';
-import { invalidArgument, KvError } from '../../../errors.ts';
+import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
+import type { Limits } from '../../../foundation/settings/config.ts';
 import {
   maxCommandItems,
   maxRequestValues,

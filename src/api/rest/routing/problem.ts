@@ -1,5 +1,5 @@
 /** Formats errors as `application/problem+json` (RFC 9457), with the Kvorum error code and retry hints. */
-import { type ErrorCode, KvError, messageOf, shortened } from '../../../errors.ts';
+import { type ErrorCode, KvError, messageOf, shortened } from '../../../foundation/errors.ts';
 import type { HttpHeaders, HttpResponse } from '../../http/exchange.ts';
 import { PROBLEM_TYPE } from '../../http/size_limits.ts';
 

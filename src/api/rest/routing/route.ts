@@ -7,12 +7,12 @@
 import * as z from 'zod';
 import type { Counters } from '../../../client/increment.ts';
 import type { StoreLimits } from '../../../client/requests/operations.ts';
-import type { Limits } from '../../../config.ts';
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
+import type { Limits } from '../../../foundation/settings/config.ts';
 import type { WriteId } from '../../../kv/model/command.ts';
-import type { Ports } from '../../../ports.ts';
-import type { MaybePromise } from '../../../record.ts';
 import type { DoorName } from '../../../service/caller.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';

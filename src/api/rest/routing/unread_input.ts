@@ -3,7 +3,7 @@
  * a body. Otherwise a route would drop them and answer as if it had honoured them.
  */
 import { KnownOptions } from '../../../client/requests/known_options.ts';
-import { invalidArgument } from '../../../errors.ts';
+import { invalidArgument } from '../../../foundation/errors.ts';
 import { isObject } from '../../../foundation/is_object.ts';
 import type { HttpRequest } from '../../http/exchange.ts';
 

@@ -7,7 +7,7 @@
  *
  * As a result, revoking an action does not stop a call that is already in flight.
  */
-import { type Identity, INTERNAL_IDENTITY } from '../../../security/identity.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import type { AuthGate } from './auth_gate.ts';
 
 /**

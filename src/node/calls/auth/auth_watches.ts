@@ -6,8 +6,8 @@
  * - The client gets a denial only if it still holds after a read barrier. A lagging node may apply a
  *   revocation that was undone long ago.
  */
-import { asError, KvError } from '../../../errors.ts';
-import type { Identity } from '../../../security/identity.ts';
+import { asError, KvError } from '../../../foundation/errors.ts';
+import type { Identity } from '../../../service/identity.ts';
 import type { WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { AuthGate } from './auth_gate.ts';
 

@@ -4,11 +4,11 @@
  *
  * Invariant: a denial never rests on permissions that are older than the call.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import type { PlainCommand } from '../../../kv/model/command.ts';
-import type { MaybePromise } from '../../../record.ts';
-import type { Identity } from '../../../security/identity.ts';
 import { COMMAND_CALLS } from '../../../service/call_permissions.ts';
+import type { Identity } from '../../../service/identity.ts';
 import { resolveAdminIdentity } from './administration.ts';
 import type { AuthGate } from './auth_gate.ts';
 

@@ -7,7 +7,7 @@
  * - The root role and unknown roles are never granted.
  * - A token older than the user's newest one seen on this node changes nothing.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
 import { type AuthChange, ROOT, type UserState } from '../../../kv/model/auth_types.ts';
 import type { CheckedToken } from '../../../security/jwt/jwt_port.ts';

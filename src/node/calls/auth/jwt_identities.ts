@@ -7,13 +7,13 @@
  * - A password change invalidates tokens that a node issued. A token with only a user name maps to the
  *   current user of that name.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Clock } from '../../../foundation/ports.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
-import type { Clock } from '../../../ports.ts';
-import type { MaybePromise } from '../../../record.ts';
-import type { Identity } from '../../../security/identity.ts';
 import type { CheckedToken, JwtTokens } from '../../../security/jwt/jwt_port.ts';
 import { VerifiedTokenCache } from '../../../security/verified_token_cache.ts';
+import type { Identity } from '../../../service/identity.ts';
 import type { AuthGate } from './auth_gate.ts';
 import { checkWithBarrierRetry } from './auth_writes.ts';
 import type { ClaimedRoles } from './claimed_roles.ts';

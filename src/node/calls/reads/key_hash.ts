@@ -14,10 +14,16 @@
  * - The scan fails if compaction overtakes it.
  */
 import { createHash, type Hash } from 'node:crypto';
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Timers } from '../../../foundation/ports.ts';
+import {
+  compareKeys,
+  FLAG_TOMBSTONE,
+  type KeyRange,
+  keyAfter,
+  type StoredRecord,
+} from '../../../foundation/record.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import type { Timers } from '../../../ports.ts';
-import { compareKeys, FLAG_TOMBSTONE, type KeyRange, keyAfter, type StoredRecord } from '../../../record.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 
 const PAGE_RECORDS = 1_000;

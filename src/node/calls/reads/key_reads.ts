@@ -7,12 +7,12 @@
  * - A linearizable read on the leader deletes expired keys first, even if the expiry task has not run yet.
  */
 
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import type { MaybePromise, ScanPage, StoredRecord } from '../../../foundation/record.ts';
 import { TurnShare } from '../../../foundation/turn_share.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import type { Ports } from '../../../ports.ts';
 import type { RaftCore } from '../../../raft/types.ts';
-import type { MaybePromise, ScanPage, StoredRecord } from '../../../record.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type {

@@ -1,7 +1,7 @@
 /** Serves pages of committed log entries to continuous backups. */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Clock } from '../../../foundation/ports.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import type { Clock } from '../../../ports.ts';
 import type { RaftCore, RaftLog } from '../../../raft/types.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { type LogPage, type LogPageRequest, MAX_READER_LENGTH } from '../../../wire/client/log_page_codec.ts';

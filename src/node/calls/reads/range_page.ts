@@ -6,9 +6,9 @@
  * - Pages requested at the first page's revision form a consistent snapshot.
  */
 
+import { keyAfter } from '../../../foundation/record.ts';
 import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
 import { needsNoValues, scansReverse } from '../../../kv/ranges/range_selection.ts';
-import { keyAfter } from '../../../record.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import type { RangePageRequest, RangePageResponse } from '../../../wire/messages/messages.ts';
 

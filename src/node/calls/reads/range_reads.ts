@@ -9,12 +9,12 @@
  * - An oversized response without a limit is rejected, never truncated.
  */
 
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import { recordBytes } from '../../../kv/model/records.ts';
 import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
 import { needsFullScan, needsNoValues, scansReverse } from '../../../kv/ranges/range_selection.ts';
-import type { Ports } from '../../../ports.ts';
-import { compareKeys, keyAfter, type StoredRecord } from '../../../record.ts';
 import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
 import type { RangeRequest, RangeResponse } from '../../../wire/messages/messages.ts';

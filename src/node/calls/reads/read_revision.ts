@@ -1,5 +1,5 @@
 /** Resolves the revision for a read: the latest, an explicit one, or the one at a wall-clock time. */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { ReadOptions } from '../../../wire/messages/messages.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';

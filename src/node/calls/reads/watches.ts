@@ -9,15 +9,15 @@
  * Invariant: an error in a consumer ends only its watch. It never reaches the applier, which delivers events.
  */
 
-import type { NodeConfig } from '../../../config.ts';
-import { isCorruptionError, KvError } from '../../../errors.ts';
+import { isCorruptionError, KvError } from '../../../foundation/errors.ts';
+import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
+import { keyAfter, type ScanPage } from '../../../foundation/record.ts';
+import type { NodeConfig } from '../../../foundation/settings/config.ts';
 import { MAX_KEY_BYTES } from '../../../kv/model/limits.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
-import type { TimerHandle, Timers } from '../../../ports.ts';
-import { keyAfter, type ScanPage } from '../../../record.ts';
-import type { Identity } from '../../../security/identity.ts';
+import type { Identity } from '../../../service/identity.ts';
 import type { WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';

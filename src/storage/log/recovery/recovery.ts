@@ -17,7 +17,7 @@
  * - Rewrite and sync the bytes that no `synced` covers. After a failed fsync in a previous process, the page
  *   cache may hold them as clean although they never reached the disk.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import type { Disk, DiskFile } from '../../disk/disk.ts';
 import type { DurablePosition } from '../segments/durable_mark.ts';
 import {

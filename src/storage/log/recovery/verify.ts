@@ -1,6 +1,6 @@
 /** Verifies a log offline and reports all corruption without modifying any file. */
 
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { DurableMark } from '../segments/durable_mark.ts';
 import { HEADER_BYTES } from '../segments/format.ts';

@@ -1,5 +1,5 @@
 /** Converts disk errors to the errors that the log reports to its callers. */
-import { isError, KvError, messageOf } from '../../../errors.ts';
+import { isError, KvError, messageOf } from '../../../foundation/errors.ts';
 import { DiskError } from '../../disk/disk.ts';
 
 /** Wraps any non-KvError as STORAGE_FAILED, keeping the original as the cause and in the message. */

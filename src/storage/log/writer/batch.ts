@@ -2,7 +2,7 @@
  * The log writer's inputs: batches of entries and control records, and the options and state that it shares
  * with the log.
  */
-import type { Ports } from '../../../ports.ts';
+import type { Ports } from '../../../foundation/ports.ts';
 import type { Entry, HardState } from '../../../raft/types.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { EntryPositions } from '../segments/entry_positions.ts';

@@ -8,8 +8,8 @@
  * - A failed sync is reported once and never retried, because the kernel may have marked the lost pages
  *   clean.
  */
-import { Histogram, SYNC_BOUNDS } from '../../../observability/metrics/instruments.ts';
-import type { Clock } from '../../../ports.ts';
+import { Histogram, SYNC_BOUNDS } from '../../../foundation/observability/metrics/instruments.ts';
+import type { Clock } from '../../../foundation/ports.ts';
 import type { Segment } from '../segments/segment.ts';
 import { syncFailed } from '../segments/storage_failure.ts';
 

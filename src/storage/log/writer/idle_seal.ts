@@ -4,7 +4,7 @@
  *
  * Invariant: at most one timer is active, and none while the log is sealed and idle.
  */
-import type { TimerHandle, Timers } from '../../../ports.ts';
+import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
 
 const IDLE_MS = 1000;
 

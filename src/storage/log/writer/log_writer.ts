@@ -6,10 +6,10 @@
  * a failed sync stops all writing. The durable mark (durable_mark.ts) is updated on a new segment, on a term
  * or vote change, when idle, and on close.
  */
-import { KvError } from '../../../errors.ts';
-import type { TimerHandle } from '../../../ports.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { TimerHandle } from '../../../foundation/ports.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import type { Entry } from '../../../raft/types.ts';
-import type { MaybePromise } from '../../../record.ts';
 import { DiskError } from '../../disk/disk.ts';
 import type { DurableMark } from '../segments/durable_mark.ts';
 import { KIND_CLOSE, KIND_HARD_STATE, KIND_WATERMARK, recordBytes, writeU64 } from '../segments/format.ts';

@@ -7,7 +7,7 @@
  * - Its stale records never validate, because the new name gives the checksums another seed.
  * - A file that is not reused within `KEEP_MS` is removed.
  */
-import type { Ports, TimerHandle } from '../../../ports.ts';
+import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { HEADER_BYTES, type SegmentName, segmentName } from '../segments/format.ts';
 import { Segment } from '../segments/segment.ts';

@@ -12,8 +12,8 @@
  * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
  *   NO_SPACE.
  */
-import { exponentialBounds, Histogram } from '../../../observability/metrics/instruments.ts';
-import type { Ports, TimerHandle } from '../../../ports.ts';
+import { exponentialBounds, Histogram } from '../../../foundation/observability/metrics/instruments.ts';
+import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { HEADER_BYTES } from '../segments/format.ts';
 import type { Segment } from '../segments/segment.ts';

@@ -14,7 +14,7 @@
  * The invariants of compaction_picker.ts hold. A level 0 run moves down only if no older overlapping run
  * stays behind. Splitting terminates, because a piece is never split again over the same lower tables.
  */
-import { compareKeys } from '../../../record.ts';
+import { compareKeys } from '../../../foundation/record.ts';
 import { type Levels, type PlacedTable, spanOf } from '../format/levels.ts';
 import { type Compaction, type CompactionOptions, type Merge, planMerge } from './compaction_picker.ts';
 

@@ -1,5 +1,5 @@
 /** Groups the tables of levels 0 and 1 that must be compacted together, because their keys overlap. */
-import { compareKeys } from '../../../record.ts';
+import { compareKeys } from '../../../foundation/record.ts';
 import { bytesOfTables, type Levels, type PlacedTable, spanOf } from '../format/levels.ts';
 
 /** Transitively overlapping tables from levels 0 and 1, with at least one from level 0. */

@@ -7,8 +7,8 @@
  * - A rate increase applies immediately to waiting callers.
  * - After `release`, no caller ever waits.
  */
-import type { Ports, TimerHandle } from '../../../ports.ts';
-import type { MaybePromise } from '../../../record.ts';
+import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 
 /** Bucket capacity, in milliseconds at the current rate. */
 const BURST_MS = 50;

@@ -22,7 +22,7 @@
  */
 
 import { viewOf } from '../../../foundation/byte_views.ts';
-import { compareKeys } from '../../../record.ts';
+import { compareKeys } from '../../../foundation/record.ts';
 import { crc32 } from '../../crc32.ts';
 import { isNewer } from '../../newer_format.ts';
 import { MAX_ENTRY_KEY_BYTES } from './block_layout.ts';

@@ -11,7 +11,7 @@
  * The compaction picker maintains one invariant that cannot be checked here: a key's versions in a table are
  * newer than those in the tables below it.
  */
-import { compareKeys } from '../../../record.ts';
+import { compareKeys } from '../../../foundation/record.ts';
 import type { TableInfo } from './format.ts';
 
 /** Level 0 plus six sorted levels. With a growth factor of 10, their capacity exceeds any disk. */

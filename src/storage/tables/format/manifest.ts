@@ -19,8 +19,8 @@
  * - A crash during replacement leaves either the old or the new manifest intact.
  */
 import { crc32 } from 'node:zlib';
-import { isError, KvError, messageOf } from '../../../errors.ts';
-import type { AppliedState } from '../../../record.ts';
+import { isError, KvError, messageOf } from '../../../foundation/errors.ts';
+import type { AppliedState } from '../../../foundation/record.ts';
 import { type Disk, DiskError } from '../../disk/disk.ts';
 import { MAX_STORED_KEY_BYTES } from '../../memtable/memtable.ts';
 import { isNewer, newerFormatError } from '../../newer_format.ts';

@@ -1,5 +1,5 @@
 /** Builds the errors that report table corruption. */
-import { corruptFile } from '../../../errors.ts';
+import { corruptFile } from '../../../foundation/errors.ts';
 import { newerFormatError } from '../../newer_format.ts';
 import { type Decoded, FORMAT_VERSION } from './format.ts';
 

@@ -6,7 +6,7 @@
  *
  * Invariant: reads never throw DiskError.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { DiskError, type DiskFile } from '../../disk/disk.ts';
 
 /** The subset of `DiskFile` that table readers use. */

@@ -11,7 +11,7 @@
  *
  * If the memory cannot grow any further, the flush falls back to copying records through the heap.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { instantiateWasm, type WasmBuild, type WasmMemory } from '../../wasm_module.ts';
 import { CUT, DESCRIPTOR_BYTES, FLUSHED, FULL, SLACK_BYTES, TOO_LARGE } from '../format/block_layout.ts';
 import type { TableInfo } from '../format/format.ts';

@@ -8,7 +8,7 @@
  * - Among a key's versions at or below the compact revision, only the newest is returned.
  */
 
-import type { StoredRecord } from '../../../record.ts';
+import type { StoredRecord } from '../../../foundation/record.ts';
 import {
   HEAD_NODE,
   HEADER,

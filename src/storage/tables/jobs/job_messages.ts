@@ -5,7 +5,7 @@
  * Invariant: KvError and DiskError keep their class, code, message and details across threads. Other errors
  * keep their message, code and stack.
  */
-import { ERROR_CODES, type ErrorCode, isError, KvError } from '../../../errors.ts';
+import { ERROR_CODES, type ErrorCode, isError, KvError } from '../../../foundation/errors.ts';
 import { DiskError, type DiskErrorCode } from '../../disk/disk.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';

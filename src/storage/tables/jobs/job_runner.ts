@@ -7,9 +7,9 @@
  * - A running merge pauses while a flush runs.
  * - A job's inputs (tables, memtable memory) stay unchanged until the job ends.
  */
-import { KvError } from '../../../errors.ts';
-import type { Ports } from '../../../ports.ts';
-import type { MaybePromise } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import { TimeSlice } from '../../time_slice.ts';

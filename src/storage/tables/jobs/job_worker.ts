@@ -9,8 +9,8 @@
  */
 import './thread_output.ts';
 import { parentPort } from 'node:worker_threads';
-import { KvError } from '../../../errors.ts';
-import type { MaybePromise } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
 import { touchPages } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';

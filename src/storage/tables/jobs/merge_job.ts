@@ -10,8 +10,8 @@
  * - A failed or cancelled job deletes everything it wrote.
  * - Outputs are synced and renamed to their final names. The directory is not synced.
  */
-import { KvError } from '../../../errors.ts';
-import { compareKeys, type MaybePromise } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { type TableInfo, type TableOptions, tablePath } from '../format/format.ts';
 import { InputTable } from '../merge/input_table.ts';

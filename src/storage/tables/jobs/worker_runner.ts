@@ -13,7 +13,7 @@
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
-import { KvError, messageOf } from '../../../errors.ts';
+import { KvError, messageOf } from '../../../foundation/errors.ts';
 import { workerFile } from '../../../foundation/worker_file.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';

@@ -7,7 +7,7 @@
  * - The result is copied out before the thread reads again or leaves its epoch.
  */
 
-import type { StoredRecord } from '../../../record.ts';
+import type { StoredRecord } from '../../../foundation/record.ts';
 import { ValueCopier } from '../../value_copier.ts';
 import { SCRATCH_KEY, type TableViews } from './table_memory.ts';
 

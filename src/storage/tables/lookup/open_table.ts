@@ -9,8 +9,8 @@
  * - Opening validates checksums, lengths and every index entry, so lookups can trust the metadata.
  * - Opening fails if the file does not match its manifest entry.
  */
-import { corruptFile, KvError } from '../../../errors.ts';
-import { compareKeys } from '../../../record.ts';
+import { corruptFile, KvError } from '../../../foundation/errors.ts';
+import { compareKeys } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import {
   CRC_BYTES,

@@ -8,7 +8,7 @@
  *
  * Invariant: while files are cold, slow synchronous reads take at most about 1 / `PAUSE_FACTOR` of the time.
  */
-import type { Clock } from '../../../ports.ts';
+import type { Clock } from '../../../foundation/ports.ts';
 
 /** Slow-read threshold for a block of a few KiB. A page cache hit takes about 1/50 of this. */
 const SLOW_MS = 0.06;

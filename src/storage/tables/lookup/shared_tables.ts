@@ -3,7 +3,7 @@
  * the table directory. The tree's thread loads the blocks that readers missed into the cache, in small
  * batches.
  */
-import type { TimerHandle, Timers } from '../../../ports.ts';
+import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
 import type { SharedTree, SharedTreeSlot } from '../../tree.ts';
 import { FILL_RING_SLOTS, type ReaderSlot, SCRATCH_FILL_RING } from './table_memory.ts';
 import type { TableSet } from './table_set.ts';

@@ -17,7 +17,7 @@
  * - Growing the memory creates a new buffer object. Old views stay valid for the range they cover.
  * - At least one page follows the arena, so eight-byte loads may run past its end.
  */
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
 import { EpochReader, Epochs, epochWords } from '../../shared/epochs.ts';
 import {

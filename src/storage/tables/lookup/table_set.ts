@@ -7,9 +7,9 @@
  * - A file stays open while a version that references it is current, pinned or used by a pending lookup.
  * - Returned records own their values.
  */
-import { KvError } from '../../../errors.ts';
-import type { Ports } from '../../../ports.ts';
-import type { MaybePromise, StoredRecord } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import type { MaybePromise, StoredRecord } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';

@@ -6,8 +6,8 @@
  * - A version is immutable. Its tables stay open while it is referenced.
  * - Level 0 tables are newest first and may overlap. Tables of deeper levels are disjoint and in key order.
  */
-import { KvError } from '../../../errors.ts';
-import { compareKeys } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { compareKeys } from '../../../foundation/record.ts';
 import type { TableInfo } from '../format/format.ts';
 import type { OpenTable } from './open_table.ts';
 import type { TableMemory } from './table_memory.ts';

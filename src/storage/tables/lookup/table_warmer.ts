@@ -9,8 +9,8 @@
  * - A table is queued at most once per period.
  * - Nothing is queued unless all tables fit in memory, because they would evict each other.
  */
-import { KvError } from '../../../errors.ts';
-import type { Clock } from '../../../ports.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Clock } from '../../../foundation/ports.ts';
 import type { OpenTable } from './open_table.ts';
 
 const MIB = 1024 * 1024;

@@ -5,7 +5,7 @@
  * - A file that does not match its `TableInfo` is reported as corrupt.
  * - The index is validated before any block is read.
  */
-import { corruptFile } from '../../../errors.ts';
+import { corruptFile } from '../../../foundation/errors.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { type Decoded, decodeFooter, FOOTER_BYTES, type TableInfo, tablePath } from '../format/format.ts';
 import { decodeIndex } from '../format/index_section.ts';

@@ -8,9 +8,9 @@
  * - After `close`, the caller owns the memory again.
  */
 
-import { KvError } from '../../../errors.ts';
 import { copyBytes } from '../../../foundation/copy_bytes.ts';
-import type { MaybePromise, StoredRecord } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { MaybePromise, StoredRecord } from '../../../foundation/record.ts';
 import { DESCRIPTOR_BYTES, MAX_ENTRY_KEY_BYTES } from '../format/block_layout.ts';
 import { INPUT_BYTES, type MergeBounds, MergeInput, type TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';

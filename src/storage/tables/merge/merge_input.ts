@@ -11,8 +11,8 @@
  * - A window is refilled only after WebAssembly has consumed it.
  */
 
-import { corruptFile } from '../../../errors.ts';
-import { compareKeys, type MaybePromise } from '../../../record.ts';
+import { corruptFile } from '../../../foundation/errors.ts';
+import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
 import { MAX_PAYLOAD_BYTES, TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN } from '../format/format.ts';
 import type { ReadableFile } from '../format/table_file.ts';

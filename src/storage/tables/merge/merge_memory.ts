@@ -12,7 +12,7 @@
  * small heap. The cost is their size, so the pool is limited by bytes rather than by count.
  */
 
-import { KvError } from '../../../errors.ts';
+import { KvError } from '../../../foundation/errors.ts';
 import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
 import {
   createWasmMemory,

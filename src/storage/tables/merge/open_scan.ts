@@ -8,7 +8,12 @@
  *   memtables.
  * - `more` is exact: it is true only if another visible record follows.
  */
-import { compareKeys, type MaybePromise, type ScanPage, type StoredRecord } from '../../../record.ts';
+import {
+  compareKeys,
+  type MaybePromise,
+  type ScanPage,
+  type StoredRecord,
+} from '../../../foundation/record.ts';
 import { type FillInput, MergeCursor, MORE, OUT_FULL } from './merge_cursor.ts';
 import type { TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';

@@ -4,7 +4,7 @@
  * Invariant: adjacent level 0 tables that are disjoint and in key order, such as those of one flush, form one
  * run. Each deeper level is one run.
  */
-import { compareKeys } from '../../../record.ts';
+import { compareKeys } from '../../../foundation/record.ts';
 import type { TableInfo } from '../format/format.ts';
 import type { TableSet } from '../lookup/table_set.ts';
 import type { TableSource } from './merge_input.ts';

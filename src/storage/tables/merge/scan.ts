@@ -12,15 +12,15 @@
  * - To bound memory, scans beyond `MAX_ACTIVE` are queued.
  * - Scans bypass the block cache.
  */
-import { KvError } from '../../../errors.ts';
-import type { Ports, TimerHandle } from '../../../ports.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import {
   compareKeys,
   type MaybePromise,
   type ScanPage,
   type ScanRequest,
   type VersionsRequest,
-} from '../../../record.ts';
+} from '../../../foundation/record.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import { ReadBudget } from '../lookup/read_budget.ts';
 import type { MergeInput } from './merge_input.ts';
@@ -82,7 +82,7 @@ export class TableScanner {
   }
 
   /**
-   * Returns one page of a scan (src/record.ts). The records own their bytes.
+   * Returns one page of a scan (src/foundation/record.ts). The records own their bytes.
    * @throws KvError CORRUPT with `file`, `offset` and `problem`; CLOSED; UNAVAILABLE (out of memory)
    */
   scan(request: ScanRequest): MaybePromise<ScanPage> {

@@ -5,8 +5,8 @@
  * It omits everything that compaction may drop, including tombstones at or below the compact revision. Memory
  * use is bounded by one window per run.
  */
-import { KvError } from '../../../errors.ts';
-import type { AppliedState, MaybePromise, StoredRecord } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { AppliedState, MaybePromise, StoredRecord } from '../../../foundation/record.ts';
 import type { TreeSnapshot } from '../../tree.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import { DONE, type FillInput, MergeCursor, OUT_FULL } from './merge_cursor.ts';

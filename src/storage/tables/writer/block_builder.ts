@@ -16,8 +16,8 @@
  * - Views of finished blocks are valid until `drained` is called or a region grows.
  */
 
-import { KvError } from '../../../errors.ts';
-import type { StoredRecord } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { StoredRecord } from '../../../foundation/record.ts';
 import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
 import { WASM_PAGE_BYTES, type WasmExports, type WasmMemory } from '../../wasm_module.ts';
 import {

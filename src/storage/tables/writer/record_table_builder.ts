@@ -6,8 +6,8 @@
  * record fails the job with INTERNAL, and all outputs are deleted.
  */
 
-import { KvError } from '../../../errors.ts';
-import { compareKeys, type StoredRecord } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { compareKeys, type StoredRecord } from '../../../foundation/record.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../wasm_module.ts';
 import { ADDED, CUT, MAX_ENTRY_KEY_BYTES, MAX_ENTRY_VALUE_BYTES } from '../format/block_layout.ts';
 import type { TableInfo } from '../format/format.ts';

@@ -1,5 +1,5 @@
 /** Feeds the table builder from a run that has no memory to flush from. */
-import { copyRecord, type StoredRecord } from '../../../record.ts';
+import { copyRecord, type StoredRecord } from '../../../foundation/record.ts';
 import type { Run } from '../../tree.ts';
 
 const PAGE_RECORDS = 256;

@@ -5,7 +5,7 @@
  * Invariants: tables are split only between different keys, and no table is empty.
  */
 
-import type { MaybePromise } from '../../../record.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { type TableInfo, type TableOptions, tablePath } from '../format/format.ts';
 import type { BlockBuilder } from './block_builder.ts';

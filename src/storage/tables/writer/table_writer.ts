@@ -8,8 +8,8 @@
  * - On any failure, the writer closes the file, tries to delete it and rethrows the error.
  * - A block's index entry is added only when the next block's first key is known.
  */
-import { KvError } from '../../../errors.ts';
-import type { MaybePromise } from '../../../record.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import type { Disk, DiskFile } from '../../disk/disk.ts';
 import { BLOCK, TRAILER_BYTES } from '../format/block_layout.ts';
 import {

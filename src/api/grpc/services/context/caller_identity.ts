@@ -7,7 +7,7 @@
  *   precedence as in etcd.
  * - Identification is synchronous unless a token needs verification.
  */
-import type { MaybePromise } from '../../../../record.ts';
+import type { MaybePromise } from '../../../../foundation/record.ts';
 import { certificateUser } from '../../../../service/certificate_user.ts';
 import type { Service } from '../../../../service/service.ts';
 import { parseBearerToken } from '../../../bearer.ts';

@@ -2,10 +2,11 @@
  * Code shared by the etcd services: the backing `Service`, response headers, call options and key
  * conversions.
  */
-import type { Limits } from '../../../../config.ts';
-import { KvError } from '../../../../errors.ts';
+
+import { KvError } from '../../../../foundation/errors.ts';
+import { compareKeys, type MaybePromise, type StoredRecord } from '../../../../foundation/record.ts';
+import type { Limits } from '../../../../foundation/settings/config.ts';
 import { storedKey, USER_SPACE_END, userKey } from '../../../../kv/model/keyspace.ts';
-import { compareKeys, type MaybePromise, type StoredRecord } from '../../../../record.ts';
 import type { CallOptions, Service } from '../../../../service/service.ts';
 import { etcdError } from '../../etcd_errors.ts';
 import type { KeyValue, ResponseHeader } from '../../messages/kv.ts';

@@ -2,7 +2,7 @@
  * Ends streams that require a leader (`hasleader`) once the node has had none for a while, so that the client
  * fails over. The delay lets streams survive a normal election.
  */
-import type { Ports, TimerHandle } from '../../../../ports.ts';
+import type { Ports, TimerHandle } from '../../../../foundation/ports.ts';
 import { etcdError } from '../../etcd_errors.ts';
 import type { CallContext } from '../../method.ts';
 import type { GrpcError } from '../../status.ts';

@@ -7,9 +7,10 @@
  * - Retries stop at the client's deadline or etcd's request timeout, or when the client disconnects or the
  *   door closes.
  */
-import { type ErrorCode, KvError } from '../../../../errors.ts';
-import type { Ports } from '../../../../ports.ts';
-import { backoffOrThrow } from '../../../../recipes/retry_backoff.ts';
+
+import { backoffOrThrow } from '../../../../client/recipes/retry_backoff.ts';
+import { type ErrorCode, KvError } from '../../../../foundation/errors.ts';
+import type { Ports } from '../../../../foundation/ports.ts';
 import type { CallContext, Method, ServiceTable, UnaryMethod } from '../../method.ts';
 
 /** etcd's request timeout: five seconds plus two election timeouts. */

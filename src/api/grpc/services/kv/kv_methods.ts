@@ -5,10 +5,10 @@
  * turn, so the response is encoded in the same turn.
  */
 
-import { KvError } from '../../../../errors.ts';
+import { KvError } from '../../../../foundation/errors.ts';
+import type { Ports } from '../../../../foundation/ports.ts';
+import { compareKeys, type MaybePromise } from '../../../../foundation/record.ts';
 import type { CommandResult, DeleteResult } from '../../../../kv/model/command.ts';
-import type { Ports } from '../../../../ports.ts';
-import { compareKeys, type MaybePromise } from '../../../../record.ts';
 import { throwIfFailed } from '../../../../service/failed_result.ts';
 import type { CallOptions } from '../../../../service/service.ts';
 import { encodeCommand, encodePut } from '../../../../wire/commands/command_codec.ts';

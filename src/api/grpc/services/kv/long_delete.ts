@@ -6,10 +6,10 @@
  * - A failure after a partial delete sets `maybeApplied`.
  * - A key written concurrently into the part already deleted survives.
  */
-import { KvError } from '../../../../errors.ts';
+import { KvError } from '../../../../foundation/errors.ts';
+import type { Ports } from '../../../../foundation/ports.ts';
 import type { DeleteResult } from '../../../../kv/model/command.ts';
-import type { Ports } from '../../../../ports.ts';
-import { INTERNAL_IDENTITY } from '../../../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../../service/service.ts';
 import { RangeRequest } from '../../messages/kv.ts';
 import { selectionOf } from './kv_operations.ts';

@@ -4,7 +4,7 @@
  *
  * Only key order is supported, because any other sort needs all records first.
  */
-import type { Ports } from '../../../../ports.ts';
+import type { Ports } from '../../../../foundation/ports.ts';
 import type { CallOptions, Service } from '../../../../service/service.ts';
 import type { RangePageRequest, RangePageResponse } from '../../../../wire/messages/messages.ts';
 import { ByteOutput } from '../../../http2/byte_output.ts';

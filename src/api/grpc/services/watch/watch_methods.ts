@@ -6,7 +6,7 @@
  * - A progress request covers the whole stream, and reported progress is never ahead of the events sent.
  * - If the client stops reading, its watches pause and later catch up from storage.
  */
-import type { Ports } from '../../../../ports.ts';
+import type { Ports } from '../../../../foundation/ports.ts';
 import type { Service, WatchHandle, WatchSink } from '../../../../service/service.ts';
 import type { WatchRequest as WatchOptions } from '../../../../wire/messages/messages.ts';
 import { etcdError } from '../../etcd_errors.ts';

@@ -8,9 +8,9 @@
  *   cancel only this watch.
  * - Any other error ends the stream, so that the client resumes on another node.
  */
-import { KvError } from '../../../../errors.ts';
+import { KvError } from '../../../../foundation/errors.ts';
+import { compareKeys } from '../../../../foundation/record.ts';
 import { storedKey, USER_SPACE_END } from '../../../../kv/model/keyspace.ts';
-import { compareKeys } from '../../../../record.ts';
 import type { WatchHandle, WatchSink } from '../../../../service/service.ts';
 import type { WatchBatch, WatchRequest as WatchOptions } from '../../../../wire/messages/messages.ts';
 import { ETCD_ERRORS, toGrpcError } from '../../etcd_errors.ts';

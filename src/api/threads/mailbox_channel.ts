@@ -1,0 +1,81 @@
+/**
+ * The store's `Channel` on a reader thread. Point reads run locally. Writes and scans go through the mailbox.
+ */
+import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
+import { cancelled } from '../../client/requests/deadline.ts';
+import type { Channel, ChannelOptions } from '../../client/types/channel.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
+import { ByteWriter } from '../../wire/bytes/varint.ts';
+import { readPage, writeScan } from '../../wire/client/client_codec.ts';
+import { decodeResult } from '../../wire/commands/result_codec.ts';
+import type {
+  GetRequest,
+  GetResponse,
+  RangeResponse,
+  ScanPageRequest,
+  ScanPageResponse,
+  WatchBatch,
+} from '../../wire/messages/messages.ts';
+import { REQUEST } from './mailbox.ts';
+import type { MailboxClient } from './mailbox_client.ts';
+
+export class MailboxChannel implements Channel {
+  readonly needsSession = false;
+  readonly #client: MailboxClient;
+  readonly #read: (storedKey: Uint8Array, revision: number) => GetResponse;
+  readonly #close: () => void;
+
+  constructor(
+    client: MailboxClient,
+    read: (storedKey: Uint8Array, revision: number) => GetResponse,
+    close: () => void,
+  ) {
+    this.#client = client;
+    this.#read = read;
+    this.#close = close;
+  }
+
+  write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
+    const send = (): Promise<CommandResult> =>
+      this.#client.call(REQUEST.WRITE, command, decodeResult, options.timeoutMs);
+    return options.signal === undefined ? send() : this.#call(options, true, send);
+  }
+
+  /** Ignores the consistency level, because this thread sees every acknowledged write. */
+  get(request: GetRequest, { signal }: ChannelOptions): GetResponse {
+    if (signal?.aborted) throw cancelled(false);
+    if (request.atTimeMs !== undefined)
+      throw new KvError('UNSUPPORTED', 'a reader thread cannot get a key at a time: use revision, or scan');
+    return this.#read(request.key, request.revision);
+  }
+
+  scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
+    const writer = new ByteWriter();
+    writeScan(writer, request);
+    return this.#call(options, false, () =>
+      this.#client.call(REQUEST.SCAN, writer.finish(), readPage, options.timeoutMs),
+    );
+  }
+
+  /** Adds abort signal support. The mailbox itself handles only timeouts. */
+  async #call<T>(options: ChannelOptions, isWrite: boolean, call: () => Promise<T>): Promise<T> {
+    return withSignalAndTimeout(options, isWrite, undefined, call);
+  }
+
+  range(): Promise<RangeResponse> {
+    const message = 'a reader thread has no ranges: scan, or ask in the thread that opened the store';
+    return Promise.reject(new KvError('UNSUPPORTED', message));
+  }
+
+  watch(): AsyncIterable<WatchBatch> {
+    throw new KvError(
+      'UNSUPPORTED',
+      'a reader thread cannot watch: watch in the thread that opened the store',
+    );
+  }
+
+  async close(): Promise<void> {
+    this.#close();
+  }
+}

@@ -1,0 +1,311 @@
+/**
+ * The wait queue behind locks and elections, compatible with etcd's `concurrency` package. Each contender
+ * puts a leased key `NAME/LEASE` (lease id in hexadecimal), and the key with the lowest create revision is
+ * the holder. etcd clients and these recipes share the same queue.
+ *
+ * Invariants:
+ * - Other keys below `NAME/`, such as data or the entries of `NAME/OTHER`, neither hold nor wait, and are
+ *   never changed.
+ * - A waiter watches only its predecessor's key, so a release wakes exactly one waiter.
+ * - Removing an entry compares its create revision, so a later entry under the same key is never deleted.
+ * - The create revision is the fencing token, since it increases with every holder.
+ */
+import { KvError } from '../../foundation/errors.ts';
+import { compareKeys, keyAfter, type StoredRecord } from '../../foundation/record.ts';
+import type { Compare, Operation, PutOp } from '../../kv/model/command.ts';
+import { storedKey, userKey } from '../../kv/model/keyspace.ts';
+import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
+import type { RangeRequest, RangeResponse } from '../../wire/messages/messages.ts';
+import type { RecipeStore } from './recipe_store.ts';
+
+const SLASH = 0x2f;
+const NO_BYTES = new Uint8Array(0);
+const PAGE_KEYS = 1_000;
+
+/** A contender's key. */
+export interface QueueEntry {
+  /** The stored key, including its key space prefix. */
+  readonly key: Uint8Array;
+  readonly createRevision: number;
+  readonly lease: bigint;
+}
+
+/** The key range that holds the queue of one lock or election. */
+export interface LockQueue {
+  /** Stored keys: [start, end). */
+  readonly start: Uint8Array;
+  readonly end: Uint8Array;
+}
+
+interface EntryRead {
+  readonly record: StoredRecord | undefined;
+  /** The revision that was read. */
+  readonly revision: number;
+}
+
+/** @param name The user key, without the key space prefix byte. */
+export function queueOf(name: Uint8Array): LockQueue {
+  const start = Uint8Array.of(...storedKey(name), SLASH);
+  const end = Uint8Array.from(start);
+  end[end.length - 1] = SLASH + 1;
+  return { start, end };
+}
+
+/** Returns the queue key for a lease. The lease id is in signed hexadecimal, as etcd clients write it. */
+function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
+  return Buffer.concat([start, Buffer.from(lease.toString(16))]);
+}
+
+/** Returns whether the key names its own lease. Clients of etcd spell the id in several ways. */
+export function isQueueEntry({ start }: LockQueue, { key, lease }: StoredRecord): boolean {
+  return namesLease(key.subarray(start.length), lease);
+}
+
+/** Returns whether the key is an entry of any queue. */
+export function isContenderKey(key: Uint8Array, lease = 0n): boolean {
+  const slash = lease === 0n ? -1 : key.lastIndexOf(SLASH);
+  return slash >= 0 && namesLease(key.subarray(slash + 1), lease);
+}
+
+function namesLease(suffix: Uint8Array, lease: bigint): boolean {
+  if (lease === 0n) return false;
+  const name = Buffer.from(suffix).toString('latin1').toLowerCase().replace(/^0+/, '');
+  return [lease, BigInt.asUintN(64, lease)].some((id) => name === id.toString(16) || name === id.toString());
+}
+
+/**
+ * Appends the lease's key to the queue. A lease that is already queued keeps its position.
+ * @returns the queue entry, and its existing value if it was already queued
+ * @throws KvError LEASE_NOT_FOUND, or INVALID_ARGUMENT if a plain key has the entry's name
+ */
+export async function enqueue(
+  store: RecipeStore,
+  queue: LockQueue,
+  lease: bigint,
+  value: Uint8Array,
+): Promise<{ readonly place: QueueEntry; readonly before: Uint8Array | undefined }> {
+  const key = queueEntryKey(queue, lease);
+  const { succeeded, revision, results } = await store.txn({
+    compares: [createRevisionEquals(key, 0)],
+    success: [leasedPut(key, value, lease)],
+    failure: [getOperation(key)],
+  });
+  if (succeeded) return { place: { key, createRevision: revision, lease }, before: undefined };
+  const [got] = results;
+  const record = got?.type === 'range' ? got.records[0] : undefined;
+  if (record === undefined) throw new KvError('PROTOCOL', 'a key that is there was not shown');
+  if (record.lease !== lease) {
+    const name = Buffer.from(userKey(key)).toString();
+    const message = `key ${JSON.stringify(name)} exists and is not attached to this lease: use another lease or name`;
+    throw new KvError('INVALID_ARGUMENT', message, { details: { key: name } });
+  }
+  return { place: { key, createRevision: record.createRevision, lease }, before: record.value };
+}
+
+/**
+ * Waits until the entry is first in the queue.
+ * @returns a revision at which the entry existed
+ * @throws KvError LEASE_EXPIRED if the entry was deleted in the meantime, or the signal's abort reason
+ */
+export async function waitForTurn(
+  store: RecipeStore,
+  queue: LockQueue,
+  place: QueueEntry,
+  signal: AbortSignal,
+): Promise<number> {
+  for (let waited = false; ; ) {
+    checkSignal(signal);
+    try {
+      const { record: predecessor, revision } = await readFirstEntry(store, queue, {
+        keysOnly: true,
+        sortOrder: 'descend',
+        maxCreateRevision: place.createRevision - 1,
+      });
+      if (predecessor === undefined) {
+        if (!waited) return place.createRevision;
+        // The lease may have expired during the wait, so check that the entry still exists.
+        return await checkStillQueued(store, place);
+      }
+      waited = true;
+      await waitForDeletion(store, predecessor, revision + 1, signal);
+    } catch (error) {
+      checkSignal(signal);
+      if (error instanceof KvError && error.code === 'LEASE_EXPIRED') throw error;
+      // After a failed wait the state of the queue is unknown, so read it again.
+      waited = true;
+      if (!(error instanceof KvError && error.code === 'COMPACTED'))
+        await store.waitBeforeRetry(error, signal);
+    }
+  }
+}
+
+/**
+ * Resolves when the entry is deleted, recreated or detached from its lease. It must have existed at
+ * `fromRevision - 1`.
+ * @throws KvError from the store, or the signal's abort reason
+ */
+export async function waitForDeletion(
+  store: RecipeStore,
+  place: QueueEntry,
+  fromRevision: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const { key } = place;
+  for (let from = fromRevision; ; ) {
+    try {
+      const request = { start: key, end: keyAfter(key), fromRevision: from, prevKv: false };
+      for await (const { events } of store.watch(request, signal)) {
+        if (events.some(({ record }) => !isRecordOf(place, record))) return;
+      }
+    } catch (error) {
+      if (!(error instanceof KvError && error.code === 'COMPACTED')) throw error;
+    }
+    // The watch ended without a delete event: it was aborted, or its revision was compacted.
+    checkSignal(signal);
+    const { records, revision } = await store.range(rangeRequest(key, undefined));
+    if (!isRecordOf(place, records[0])) return;
+    from = revision + 1;
+  }
+}
+
+/**
+ * Checks that the entry still exists and returns the revision of that read.
+ * @throws KvError LEASE_EXPIRED if the key was deleted or recreated
+ */
+async function checkStillQueued(store: RecipeStore, place: QueueEntry): Promise<number> {
+  const { records, revision } = await store.range(rangeRequest(place.key, undefined));
+  if (!isRecordOf(place, records[0])) throw entryLostError();
+  return revision;
+}
+
+function isRecordOf({ createRevision, lease }: QueueEntry, record: StoredRecord | undefined): boolean {
+  return record?.createRevision === createRevision && record.lease === lease;
+}
+
+/** Sets the value of a queue entry. `done` is false if the entry no longer exists. */
+export async function setEntryValue(
+  store: RecipeStore,
+  { key, createRevision, lease }: QueueEntry,
+  value: Uint8Array,
+): Promise<{ readonly done: boolean; readonly revision: number }> {
+  const { succeeded, revision } = await store.txn({
+    compares: [createRevisionEquals(key, createRevision), leaseEquals(key, lease)],
+    success: [leasedPut(key, value, lease)],
+    failure: [],
+  });
+  return { done: succeeded, revision };
+}
+
+/**
+ * Updates the value of an entry that was already queued with a different one.
+ * @throws KvError LEASE_EXPIRED
+ */
+export async function updateValue(
+  store: RecipeStore,
+  place: QueueEntry,
+  before: Uint8Array | undefined,
+  value: Uint8Array,
+): Promise<void> {
+  if (before === undefined || compareKeys(before, value) === 0) return;
+  if (!(await setEntryValue(store, place, value)).done) throw entryLostError();
+}
+
+/** Deletes a queue entry if it still exists. */
+export async function dequeue(
+  store: RecipeStore,
+  { key, createRevision }: Pick<QueueEntry, 'key' | 'createRevision'>,
+): Promise<{ readonly done: boolean; readonly revision: number }> {
+  const { succeeded, revision } = await store.txn({
+    compares: [createRevisionEquals(key, createRevision)],
+    success: [{ type: 'delete', key, end: undefined, prevKv: false }],
+    failure: [],
+  });
+  return { done: succeeded, revision };
+}
+
+/**
+ * Deletes the queue entry of a lease, if it has one.
+ * @param lease Must not be 0n, which would match a plain key.
+ */
+export async function dequeueLease(
+  store: RecipeStore,
+  queue: LockQueue,
+  lease: bigint,
+): Promise<{ readonly done: boolean; readonly revision: number }> {
+  const key = queueEntryKey(queue, lease);
+  const { succeeded, revision } = await store.txn({
+    compares: [leaseEquals(key, lease)],
+    success: [{ type: 'delete', key, end: undefined, prevKv: false }],
+    failure: [],
+  });
+  return { done: succeeded, revision };
+}
+
+/** Reads the first entry of the queue, at `revision` or else in the latest state. */
+export function readQueueHead(store: RecipeStore, queue: LockQueue, revision = 0): Promise<EntryRead> {
+  return readFirstEntry(store, queue, { sortOrder: 'ascend', revision });
+}
+
+/** Throws if the signal is aborted: its reason if that is a `KvError`, otherwise CANCELLED. */
+export function checkSignal(signal: AbortSignal): void {
+  if (!signal.aborted) return;
+  const reason: unknown = signal.reason;
+  throw reason instanceof KvError ? reason : new KvError('CANCELLED', 'the call was cancelled by its signal');
+}
+
+export function entryLostError(): KvError {
+  return new KvError(
+    'LEASE_EXPIRED',
+    'the place in the line is gone: its lease has ended, or it was deleted',
+  );
+}
+
+/** Reads the entry that comes first by create revision, in the order and within the filters of `view`. */
+async function readFirstEntry(
+  store: RecipeStore,
+  queue: LockQueue,
+  view: Partial<RangeRequest>,
+): Promise<EntryRead> {
+  const request = { ...rangeRequest(queue.start, queue.end), ...view };
+  const first = await store.range({ ...request, limit: 1, sortTarget: 'createRevision' });
+  const revision = request.revision || first.revision;
+  let record = first.records[0];
+  if (record === undefined || isQueueEntry(queue, record)) return { record, revision };
+  // A node cannot filter by lease, so search all keys below the name.
+  record = undefined;
+  const sign = request.sortOrder === 'descend' ? -1 : 1;
+  const page = { ...request, revision, limit: PAGE_KEYS, keysOnly: true, sortOrder: 'none' } as const;
+  for (let key: Uint8Array | undefined = queue.start; key !== undefined; ) {
+    const { records, more }: RangeResponse = await store.range({ ...page, key });
+    for (const one of records) {
+      const isBetter = record === undefined || sign * (one.createRevision - record.createRevision) < 0;
+      if (isBetter && isQueueEntry(queue, one)) record = one;
+    }
+    key = more ? keyAfter(records.at(-1)!.key) : undefined;
+  }
+  if (record === undefined || request.keysOnly) return { record, revision };
+  const { records } = await store.range({ ...rangeRequest(record.key, undefined), revision });
+  return { record: records[0], revision };
+}
+
+function rangeRequest(key: Uint8Array, end: Uint8Array | undefined): RangeRequest {
+  return { ...PLAIN_SELECTION, key, end, level: 'linearizable', minRevision: 0, revision: 0, maxBytes: 0 };
+}
+
+function createRevisionEquals(key: Uint8Array, createRevision: number): Compare {
+  const defaults = { end: undefined, value: NO_BYTES, lease: 0n };
+  return { target: 'createRevision', result: '=', key, ...defaults, number: createRevision };
+}
+
+function leaseEquals(key: Uint8Array, lease: bigint): Compare {
+  return { target: 'lease', result: '=', key, end: undefined, value: NO_BYTES, lease, number: 0 };
+}
+
+function leasedPut(key: Uint8Array, value: Uint8Array, lease: bigint): PutOp {
+  const defaults = { prevKv: false, ignoreValue: false, ignoreLease: false };
+  return { type: 'put', key, value, ttlMs: 0, lease, ...defaults };
+}
+
+function getOperation(key: Uint8Array): Operation {
+  return { type: 'range', key, end: undefined, revision: 0, ...PLAIN_SELECTION, limit: 1 };
+}

@@ -1,0 +1,58 @@
+/** Timeouts and retry backoff for recipes that wait. */
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+
+/** The longest delay that timers support (about 24 days). A longer timeout is treated as unlimited. */
+export const MAX_TIMER_MS = 2 ** 31 - 1;
+const MIN_BACKOFF_MS = 50;
+const MAX_BACKOFF_MS = 500;
+
+/**
+ * Sleeps for a random backoff after a retryable error, such as a lost leader or unreachable nodes. Returns
+ * early if the signal aborts.
+ * @throws the error itself if it is not retryable
+ */
+export function backoffOrThrow(
+  error: unknown,
+  signal: AbortSignal,
+  { random, timers }: Ports,
+): Promise<void> {
+  if (!(error instanceof KvError && error.retryable)) return Promise.reject(error);
+  return new Promise<void>((resolve) => {
+    if (signal.aborted) {
+      resolve();
+      return;
+    }
+    const end = (): void => {
+      timer.cancel();
+      signal.removeEventListener('abort', end);
+      resolve();
+    };
+    const timer = timers.after(MIN_BACKOFF_MS + (MAX_BACKOFF_MS - MIN_BACKOFF_MS) * random.next(), end);
+    signal.addEventListener('abort', end, { once: true });
+  });
+}
+
+/** Combines a caller's abort signal with its timeout. */
+export class WaitDeadline {
+  /** Aborts when the caller's signal does, or with a KvError TIMEOUT when the timeout expires. */
+  readonly signal: AbortSignal;
+  readonly #timer: TimerHandle | undefined;
+
+  /** @param timeoutMs Undefined means no timeout. */
+  constructor({ timers }: Ports, timeoutMs: number | undefined, signal: AbortSignal | undefined) {
+    if (timeoutMs === undefined || timeoutMs > MAX_TIMER_MS) {
+      this.signal = signal ?? new AbortController().signal;
+      return;
+    }
+    const timeoutController = new AbortController();
+    const reason = (): KvError => new KvError('TIMEOUT', `others had it for ${timeoutMs} ms`);
+    this.#timer = timers.after(timeoutMs, () => timeoutController.abort(reason()));
+    this.signal =
+      signal === undefined ? timeoutController.signal : AbortSignal.any([signal, timeoutController.signal]);
+  }
+
+  end(): void {
+    this.#timer?.cancel();
+  }
+}

@@ -1,0 +1,167 @@
+/**
+ * Parses, validates and freezes a node's settings (config_schema.ts).
+ *
+ * Invariants:
+ * - Unknown settings are rejected.
+ * - An error names the setting, its value (with secrets redacted) and the allowed values.
+ */
+
+import type { z } from 'zod';
+import { findSimilarWord } from '../did_you_mean.ts';
+import { KvError, shortened } from '../errors.ts';
+import { isObject } from '../is_object.ts';
+import { describeIssue } from '../schema_issues.ts';
+import { addressSchema, configSchema, SECTIONS } from './config_schema.ts';
+import { redactConfig } from './redacted_config.ts';
+import { withCurrentSections } from './renamed_section.ts';
+
+const KIB = 1024;
+const MIB = 1024 * KIB;
+/** The defaults hold from this much memory on. */
+const AMPLE_MEMORY_BYTES = 2048 * MIB;
+/** Below this, the buffers shrink no further. */
+const MIN_MEMORY_BYTES = 256 * MIB;
+/** The buffers whose defaults follow the memory. */
+const SCALED = {
+  storage: ['memtableSizeBytes', 'logCacheBytes'],
+  raft: ['maxUncommittedBytes'],
+  server: ['maxQueuedBytes', 'maxQueuedBytesPerConnection'],
+  node: ['maxPendingBytes'],
+} as const;
+
+/** Limits on the length of each problem and on the number of problems in an error message. */
+const MAX_PROBLEM_LENGTH = 600;
+const MAX_PROBLEMS = 25;
+
+/** Returns whether `text` is a valid HOST:PORT address. */
+export function isAddress(text: string): boolean {
+  return addressSchema.safeParse(text).success;
+}
+
+export type Config = z.infer<typeof configSchema>;
+export type Limits = Config['limits'];
+export type StorageConfig = Config['storage'];
+export type RaftConfig = Config['raft'];
+export type MembershipConfig = Config['membership'];
+export type DoorConfig = Config['server'];
+export type NodeConfig = Config['node'];
+/** The configuration as callers supply it, with every setting optional. */
+export type ConfigInput = z.input<typeof configSchema> & {
+  /** @deprecated Use `server`. */
+  door?: z.input<typeof configSchema>['server'];
+};
+
+/**
+ * Validates settings and fills in defaults.
+ * @param memoryBytes The memory that the process may use. With little, the buffers default to less.
+ * @throws KvError CONFIG_INVALID that lists each invalid setting, its value and the allowed values
+ */
+export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES): Config {
+  const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
+  const result = configSchema.safeParse(withMemoryDefaults(input ?? {}, memoryBytes));
+  if (!result.success) {
+    const { issues } = result.error;
+    const redacted = redactConfig(input);
+    const problems = issues
+      .slice(0, MAX_PROBLEMS)
+      .map((issue) => shortened(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
+    if (issues.length > MAX_PROBLEMS) problems.push(`and ${issues.length - MAX_PROBLEMS} more`);
+    throw new KvError('CONFIG_INVALID', `wrong configuration: ${problems.join('; ')}`, {
+      details: { setting: settingOf(issues[0]!) },
+    });
+  }
+  const config = result.data;
+  if (config.raft.electionTicks <= config.raft.heartbeatTicks * 2) {
+    throw new KvError(
+      'CONFIG_INVALID',
+      `wrong configuration: raft.electionTicks is ${config.raft.electionTicks}, allowed: more than twice raft.heartbeatTicks (${config.raft.heartbeatTicks})`,
+      { details: { setting: 'raft.electionTicks' } },
+    );
+  }
+  if (config.limits.maxCommandBytes < config.limits.maxValueBytes + config.limits.maxKeyBytes + KIB) {
+    throw new KvError(
+      'CONFIG_INVALID',
+      `wrong configuration: limits.maxCommandBytes is ${config.limits.maxCommandBytes}, allowed: at least maxValueBytes + maxKeyBytes + 1 KiB`,
+      { details: { setting: 'limits.maxCommandBytes' } },
+    );
+  }
+  if (config.server.maxFrameBytes < config.limits.maxCommandBytes + KIB) {
+    throw new KvError(
+      'CONFIG_INVALID',
+      `wrong configuration: server.maxFrameBytes is ${config.server.maxFrameBytes}, allowed: at least limits.maxCommandBytes + 1 KiB (${config.limits.maxCommandBytes + KIB})`,
+      { details: { setting: 'server.maxFrameBytes' } },
+    );
+  }
+  checkSecretSources(config.nats);
+  return deepFreeze(config);
+}
+
+/**
+ * Rejects a secret that is set both inline and as a file.
+ * @throws KvError CONFIG_INVALID
+ */
+function checkSecretSources({ password, passwordFile, token, tokenFile }: Config['nats']): void {
+  const conflict = [
+    ['password', password, passwordFile],
+    ['token', token, tokenFile],
+  ].find(([, value, file]) => value !== undefined && file !== undefined);
+  if (conflict === undefined) return;
+  const [name] = conflict;
+  throw new KvError(
+    'CONFIG_INVALID',
+    `wrong configuration: nats.${name} and nats.${name}File are both set, allowed: one of them`,
+    { details: { setting: `nats.${name}File` } },
+  );
+}
+
+/** Returns the dotted name of the first setting that an issue refers to. */
+function settingOf(issue: z.core.$ZodIssue): string {
+  const [key] = issue.code === 'unrecognized_keys' ? issue.keys : [];
+  return [...issue.path.map(String), ...(key === undefined ? [] : [key])].join('.');
+}
+
+/** Formats an unknown setting with a hint: the likely intended name, or its correct section. */
+function unknownSetting(section: string, name: string): string {
+  const fullName = section === '' ? name : `${section}.${name}`;
+  const closest = findSimilarWord(name, namesIn(section));
+  if (closest !== undefined) return `${fullName} (did you mean ${closest}?)`;
+  const owningSection = Object.keys(SECTIONS).find((one) => namesIn(one).includes(name));
+  return owningSection === undefined ? fullName : `${fullName} (it belongs to ${owningSection})`;
+}
+
+/** Returns the setting names in a section, or the section names if `section` is empty. */
+const namesIn = (section: string): string[] =>
+  Object.keys(section === '' ? SECTIONS : (SECTIONS[section as keyof typeof SECTIONS]?.shape ?? {}));
+
+function problemOf(issue: z.core.$ZodIssue, redacted: unknown): string {
+  if (issue.code === 'unrecognized_keys') {
+    const path = issue.path.map(String).join('.');
+    return `unknown setting ${issue.keys.map((key) => unknownSetting(path, key)).join(', ')}`;
+  }
+  return describeIssue(issue, redacted, 'configuration');
+}
+
+function deepFreeze<T extends object>(value: T): T {
+  for (const inner of Object.values(value))
+    if (typeof inner === 'object' && inner !== null) deepFreeze(inner);
+  return Object.freeze(value);
+}
+
+/** Returns `input` with a value for each buffer that it does not set. Leaves wrong input to the schema. */
+function withMemoryDefaults(input: unknown, memoryBytes: number): unknown {
+  if (memoryBytes >= AMPLE_MEMORY_BYTES || !isObject(input)) return input;
+  const share = Math.max(memoryBytes, MIN_MEMORY_BYTES) / AMPLE_MEMORY_BYTES;
+  const defaults = configSchema.parse({});
+  const scaled: Record<string, unknown> = { ...input };
+  for (const [section, names] of Object.entries(SCALED)) {
+    const { [section]: given = {} } = scaled;
+    if (!isObject(given)) continue;
+    const settings: Record<string, unknown> = { ...given };
+    for (const name of names) {
+      const sizeBytes: number = Reflect.get(Reflect.get(defaults, section), name);
+      if (settings[name] === undefined) settings[name] = Math.floor((sizeBytes * share) / MIB) * MIB;
+    }
+    scaled[section] = settings;
+  }
+  return scaled;
+}

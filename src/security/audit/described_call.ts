@@ -1,0 +1,259 @@
+/**
+ * Describes a service call for the audit log: the operation and the keys, users or members that it affects.
+ *
+ * Invariants:
+ * - Fields are selected explicitly, so values, passwords and tokens are never recorded.
+ * - Operation names come from a fixed list.
+ */
+
+import type { Command, TxnBody } from '../../kv/model/command.ts';
+import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
+import type { ServiceCall } from '../../service/pipeline.ts';
+import { writtenCommand } from '../../service/written_command.ts';
+import { actionOf } from '../../wire/commands/actions.ts';
+import type { AuthRequest } from '../../wire/messages/auth_messages.ts';
+import { AffectedKeys } from './affected_keys.ts';
+import { jsonBytes, textField } from './audit_text.ts';
+
+/**
+ * When a call is recorded:
+ * - always: every time (writes, logins, administration).
+ * - read: if auditing of reads is enabled.
+ * - counted: only as a total, because it is too frequent.
+ * - refusal: only if it was denied.
+ */
+export type AuditLevel = 'always' | 'read' | 'counted' | 'refusal';
+
+/** Keyed by service operation name. Unlisted operations count as administration and are always recorded. */
+const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
+  Object.entries({
+    'auth.identify': 'refusal',
+    'auth.admit': 'refusal',
+    status: 'refusal',
+    'leases.keepAlive': 'counted',
+    get: 'read',
+    scan: 'read',
+    range: 'read',
+    rangePage: 'read',
+    watch: 'read',
+    'leases.timeToLive': 'read',
+    'leases.list': 'read',
+    'auth.status': 'read',
+    'auth.user': 'read',
+    'auth.users': 'read',
+    'auth.role': 'read',
+    'auth.roles': 'read',
+    'quotas.list': 'read',
+    members: 'read',
+    clusterStatus: 'read',
+    alarms: 'read',
+    'upgrade.status': 'read',
+    hash: 'read',
+    clusterHash: 'read',
+  }),
+);
+
+/** Audit log names for the operations that the service names differently. */
+const AUDIT_NAMES: Readonly<Record<string, string>> = {
+  'auth.authenticate': 'login',
+  'auth.identify': 'token',
+  'auth.admit': 'largeRequest',
+  'auth.renew': 'tokenRenew',
+  'auth.status': 'authStatus',
+  'auth.user': 'userShow',
+  'auth.users': 'userList',
+  'auth.role': 'roleShow',
+  'auth.roles': 'roleList',
+  'leases.keepAlive': 'leaseKeepAlive',
+  'leases.timeToLive': 'leaseTimeToLive',
+  'leases.list': 'leaseList',
+  'quotas.set': 'quotaSet',
+  'quotas.remove': 'quotaRemove',
+  'quotas.list': 'quotaList',
+  'upgrade.status': 'upgradeStatus',
+  'upgrade.finish': 'upgradeFinish',
+  rangePage: 'range',
+  changeAlarm: 'alarm',
+};
+
+export const auditLevelOf = (operation: string): AuditLevel => AUDIT_LEVELS.get(operation) ?? 'always';
+export const auditNameOf = (operation: string): string => AUDIT_NAMES[operation] ?? operation;
+
+export interface CallDescription {
+  readonly operation: string;
+  /** JSON fields, each preceded by a comma. */
+  readonly fields: string;
+}
+
+/** @param answer The result of the call, if it has one. */
+export function describeCall(
+  call: Pick<ServiceCall, 'operation' | 'request' | 'argument' | 'command'>,
+  answer: unknown,
+): CallDescription {
+  const { operation, request, argument } = call;
+  if (operation === 'write') return describeWrite(writtenCommand(call), answer);
+  if (operation === 'auth.change') return describeAuthChange(request as AuthRequest);
+  return { operation: auditNameOf(operation), fields: requestFields(operation, request, argument, answer) };
+}
+
+function requestFields(operation: string, request: unknown, argument: unknown, answer: unknown): string {
+  switch (operation) {
+    case 'auth.user':
+    case 'auth.role':
+      return textField('name', request);
+    case 'memberPromote':
+    case 'memberRemove':
+      return numberField('member', request);
+    case 'moveLeader':
+      return numberField('member', answer ?? request);
+    case 'memberAdd':
+      return numberField('member', propertyOf(answer, 'id')) + addressFields(request);
+    case 'memberUpdate':
+      return numberField('member', request) + textField('peerAddress', argument) + addressFields(argument);
+    case 'compact':
+      return numberField('upTo', propertyOf(request, 'revision'));
+    case 'changeAlarm':
+      return alarmFields(request, argument);
+    case 'leases.keepAlive':
+    case 'leases.timeToLive':
+      return typeof request === 'bigint' ? leaseField(request) : '';
+    case 'quotas.set':
+    case 'quotas.remove':
+      return quotaFields(request, argument);
+    case 'upgrade.finish':
+      return numberField('level', propertyOf(answer, 'level'));
+    case 'archiveLog': {
+      const count = propertyOf(propertyOf(answer, 'entries'), 'length');
+      return numberField('fromIndex', propertyOf(request, 'from')) + numberField('entries', count);
+    }
+    default:
+      return rangeFields(operation, request);
+  }
+}
+
+function describeWrite(command: Command | undefined, answer: unknown): CallDescription {
+  if (command === undefined) return { operation: 'write', fields: '' };
+  switch (command.type) {
+    case 'write': {
+      const { operation } = command;
+      const keys = new AffectedKeys();
+      keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
+      const lease = operation.type === 'put' && operation.lease !== 0n ? leaseField(operation.lease) : '';
+      const setsTtl = operation.type === 'touch' || (operation.type === 'put' && operation.ttlMs > 0);
+      const ttl = setsTtl ? numberField('ttlMs', operation.ttlMs) : '';
+      return { operation: operation.type, fields: keys.fields() + lease + ttl };
+    }
+    case 'txn':
+      return describeTxn(command, answer);
+    case 'leaseGrant': {
+      const granted = propertyOf(answer, 'lease');
+      const lease = typeof granted === 'bigint' ? granted : command.lease;
+      return {
+        operation: 'leaseGrant',
+        fields: leaseField(lease) + numberField('ttlMs', propertyOf(answer, 'ttlMs') ?? command.ttlMs),
+      };
+    }
+    case 'leaseRevoke':
+      return { operation: 'leaseRevoke', fields: leaseField(command.lease) };
+    case 'openSession':
+      return { operation: 'sessionOpen', fields: numberField('session', propertyOf(answer, 'session')) };
+    case 'closeSession':
+      return { operation: 'sessionClose', fields: numberField('session', command.session) };
+    case 'compact':
+      return { operation: 'compact', fields: numberField('upTo', command.revision) };
+    case 'alarm':
+      return { operation: 'alarm', fields: alarmFields(command.action, command.alarm) };
+    case 'quota':
+      return {
+        operation: command.limits === undefined ? 'quotaRemove' : 'quotaSet',
+        fields: quotaFields(command.prefix, command.limits),
+      };
+    default:
+      return { operation: command.type, fields: '' };
+  }
+}
+
+/**
+ * Describes the executed branch, or both branches if neither ran. Lists written keys first, then keys that
+ * are only read or compared.
+ */
+function describeTxn(txn: TxnBody, answer: unknown): CallDescription {
+  const keys = new AffectedKeys();
+  const readKeys = new AffectedKeys();
+  addTxnKeys(txn, answer, keys, readKeys);
+  const succeeded = propertyOf(answer, 'succeeded');
+  const readFields = readKeys.fields();
+  const branch = typeof succeeded === 'boolean' ? `,"succeeded":${succeeded}` : '';
+  return {
+    operation: 'txn',
+    fields: `${keys.fields()}${readFields === '' ? '' : `,"looked":{${readFields.slice(1)}}`}${branch}`,
+  };
+}
+
+function addTxnKeys(txn: TxnBody, result: unknown, keys: AffectedKeys, readKeys: AffectedKeys): void {
+  const [succeeded, results] = [propertyOf(result, 'succeeded'), propertyOf(result, 'results')];
+  const operations =
+    succeeded === undefined ? [...txn.success, ...txn.failure] : succeeded ? txn.success : txn.failure;
+  for (const [at, operation] of operations.entries()) {
+    if (operation.type === 'txn') addTxnKeys(operation, propertyOf(results, at), keys, readKeys);
+    else if (operation.type === 'range') readKeys.add(operation.key, operation.end);
+    else keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
+  }
+  for (const { key, end } of txn.compares) readKeys.add(key, end);
+}
+
+function describeAuthChange(change: AuthRequest): CallDescription {
+  const operation =
+    change.type === 'enable' ? 'authEnable' : change.type === 'disable' ? 'authDisable' : change.type;
+  let fields = '';
+  if ('user' in change) fields += textField('name', change.user);
+  if (change.type === 'userAdd' || change.type === 'userChangePassword')
+    fields += `,"hasPassword":${change.password !== undefined}`;
+  if ('role' in change) fields += textField('role', change.role);
+  if (change.type === 'roleGrant' || change.type === 'roleRevoke') {
+    const { key, end } = change.type === 'roleGrant' ? change.grant : change;
+    const keys = new AffectedKeys();
+    keys.add(key, end);
+    const action = actionOf({ key, end });
+    if (action !== undefined) return { operation, fields: fields + textField('action', action) };
+    fields += keys.fields();
+    if (change.type === 'roleGrant') fields += textField('right', change.grant.kind);
+  }
+  return { operation, fields };
+}
+
+function rangeFields(operation: string, request: unknown): string {
+  const key = propertyOf(request, 'key') ?? propertyOf(request, 'start');
+  if (!(key instanceof Uint8Array)) return '';
+  const end = propertyOf(request, 'end');
+  const keys = new AffectedKeys();
+  // A scan without an end goes to the last key.
+  keys.add(key, end instanceof Uint8Array ? end : operation === 'scan' ? USER_SPACE_END : undefined);
+  return keys.fields();
+}
+
+function propertyOf(object: unknown, name: string | number): unknown {
+  return typeof object === 'object' && object !== null ? Reflect.get(object, name) : undefined;
+}
+
+const numberField = (name: string, value: unknown): string =>
+  typeof value === 'number' && Number.isSafeInteger(value) ? `,"${name}":${value}` : '';
+
+/** Written as a string, because a 64-bit lease id does not fit a JSON number. */
+const leaseField = (lease: bigint): string => `,"lease":"${lease}"`;
+
+const addressFields = (addresses: unknown): string =>
+  ['peerAddress', 'clientAddress'].map((name) => textField(name, propertyOf(addresses, name))).join('');
+
+const alarmFields = (action: unknown, alarm: unknown): string =>
+  textField('action', action) +
+  textField('alarm', propertyOf(alarm, 'type')) +
+  numberField('member', propertyOf(alarm, 'member'));
+
+function quotaFields(prefix: unknown, limits: unknown): string {
+  if (!(prefix instanceof Uint8Array)) return '';
+  const fields = ['maxBytes', 'maxKeys', 'maxRequestsPerSecond'].map((name) =>
+    numberField(name, propertyOf(limits, name)),
+  );
+  return `,"prefix":${jsonBytes(userKey(prefix))}${fields.join('')}`;
+}

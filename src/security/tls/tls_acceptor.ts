@@ -1,0 +1,122 @@
+/**
+ * Server-side TLS for a port that may also accept plaintext connections.
+ *
+ * A TLS connection starts with the bytes 22 and 3. No supported plaintext protocol does: as a Kvorum frame
+ * length they would mean a first frame of at least 790 bytes, and HTTP starts with letters.
+ *
+ * Invariants:
+ * - TLS 1.3 is required.
+ * - Handshakes have a timeout.
+ * - After a certificate reload, new connections are validated against the new files, including resumed
+ *   sessions.
+ */
+import { Socket } from 'node:net';
+import { createServer, type Server, type TLSSocket } from 'node:tls';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { peek } from '../../foundation/streams/net_streams.ts';
+import type { TlsCredentials } from './tls_credentials.ts';
+
+const HANDSHAKE = 22;
+const MAJOR_VERSION = 3;
+
+/**
+ * Whether to request a client certificate. With 'judged', `accept` receives every connection and must
+ * validate the certificate, so it can explain a rejection to the peer.
+ */
+export type CertificateRequestMode = 'no' | 'judged';
+
+export interface TlsAcceptorOptions {
+  readonly credentials: TlsCredentials;
+  readonly clientCertificates: CertificateRequestMode;
+  /** Whether plaintext connections are also accepted. */
+  readonly acceptsPlain: boolean;
+  readonly handshakeTimeoutMs: number;
+  /** ALPN protocols, in order of preference. */
+  readonly protocols?: readonly string[] | undefined;
+  /** Receives an unread TLS or plaintext connection. The second argument is the underlying TCP socket. */
+  readonly accept: (stream: Socket, rawSocket: Socket) => void;
+  /** Called when a handshake fails or a plaintext connection is rejected. */
+  readonly onRejected: (reason: string, remoteAddress: string | undefined) => void;
+}
+
+export class TlsAcceptor {
+  readonly #options: TlsAcceptorOptions;
+  readonly #server: Server;
+  readonly #unsubscribe: () => void;
+  /**
+   * TCP sockets with a pending handshake, keyed by address 4-tuple. node:tls does not expose the socket under
+   * a TLS socket.
+   */
+  readonly #handshakes = new Map<string, Socket>();
+
+  constructor(options: TlsAcceptorOptions) {
+    this.#options = options;
+    const { credentials, handshakeTimeoutMs, protocols, onRejected } = options;
+    this.#server = createServer({
+      ...this.#contextOptions(),
+      handshakeTimeout: handshakeTimeoutMs,
+      ...(protocols && { ALPNProtocols: [...protocols] }),
+    });
+    this.#server.on('secureConnection', (socket) => this.#onSecureConnection(socket));
+    this.#server.on('tlsClientError', (error, socket) => {
+      onRejected(`the TLS handshake failed: ${reasonOf(error)}`, socket.remoteAddress);
+      socket.destroy();
+    });
+    this.#unsubscribe = credentials.onChange(() => this.#server.setSecureContext(this.#contextOptions()));
+  }
+
+  /** Handles a new connection, which must not have been read from yet. */
+  handleConnection(stream: ByteStream): void {
+    if (!(stream instanceof Socket)) {
+      stream.destroy();
+      return;
+    }
+    peek(stream, 2, (head) => {
+      if (head[0] === HANDSHAKE && head[1] === MAJOR_VERSION) this.#startHandshake(stream);
+      else if (this.#options.acceptsPlain) this.#options.accept(stream, stream);
+      else {
+        this.#options.onRejected('a connection without TLS', stream.remoteAddress);
+        stream.destroy();
+      }
+    });
+  }
+
+  close(): void {
+    this.#unsubscribe();
+  }
+
+  #startHandshake(stream: Socket): void {
+    const key = connectionKey(stream);
+    this.#handshakes.set(key, stream);
+    stream.on('close', () => {
+      if (this.#handshakes.get(key) === stream) this.#handshakes.delete(key);
+    });
+    this.#server.emit('connection', stream);
+  }
+
+  #onSecureConnection(socket: TLSSocket): void {
+    const key = connectionKey(socket);
+    const rawSocket = this.#handshakes.get(key);
+    this.#handshakes.delete(key);
+    // The lookup fails only if the remote address is gone, which means the connection is already closed.
+    if (rawSocket === undefined) socket.destroy();
+    else this.#options.accept(socket, rawSocket);
+  }
+
+  /** Returns the complete options, because `setSecureContext` resets any that are omitted. */
+  #contextOptions() {
+    const { credentials, clientCertificates } = this.#options;
+    return {
+      ...credentials.material.options,
+      requestCert: clientCertificates === 'judged',
+      rejectUnauthorized: false,
+    };
+  }
+}
+
+const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
+  [remoteAddress, remotePort, localAddress, localPort].join();
+
+/** Prefers the error code, because OpenSSL messages are cluttered with source locations. */
+const reasonOf = (error: Error): string =>
+  'code' in error && typeof error.code === 'string' ? error.code : error.message;

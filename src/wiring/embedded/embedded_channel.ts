@@ -1,0 +1,224 @@
+/**
+ * Implements `Channel` by calling an in-process service directly.
+ *
+ * Invariant: the caller owns every record, because the engine reuses its memory and watchers share events.
+ */
+
+import { BatchQueue, watchBatches } from '../../api/watch_batches.ts';
+import { chunksUntilAborted, withSignalAndTimeout } from '../../client/requests/call_options.ts';
+import {
+  type AuthCalls,
+  type Channel,
+  type ChannelOptions,
+  type LeaseCalls,
+  type MaintenanceCalls,
+  NEEDS_ASYNC_READ,
+} from '../../client/types/channel.ts';
+import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Timers } from '../../foundation/ports.ts';
+import {
+  copyRecord,
+  copyWithValue,
+  isBorrowed,
+  type MaybePromise,
+  type StoredRecord,
+} from '../../foundation/record.ts';
+import { Slab, VALUE_SLAB_BYTES } from '../../foundation/slab.ts';
+import type { Command, CommandResult, KvEvent } from '../../kv/model/command.ts';
+import { INTERNAL_IDENTITY } from '../../service/identity.ts';
+import type { CallOptions, LocalService } from '../../service/service.ts';
+import type {
+  GetRequest,
+  GetResponse,
+  RangeRequest,
+  RangeResponse,
+  ScanPageRequest,
+  ScanPageResponse,
+  WatchBatch,
+  WatchRequest,
+} from '../../wire/messages/messages.ts';
+
+export class EmbeddedChannel implements Channel {
+  readonly needsSession = false;
+  readonly auth: AuthCalls;
+  readonly leases: LeaseCalls;
+  readonly maintenance: MaintenanceCalls;
+  readonly #service: LocalService;
+  readonly #stop: () => Promise<void>;
+  readonly #timers: Timers | undefined;
+  readonly #watches = new Set<BatchQueue>();
+  /** The number of calls in flight, excluding gets, scans and writes. */
+  #pendingCalls = 0;
+
+  /** @param timers Used to enforce timeouts that the service does not enforce itself. */
+  constructor(service: LocalService, stop: () => Promise<void>, timers?: Timers) {
+    this.#service = service;
+    this.#timers = timers;
+    const { auth, leases, quotas } = service;
+    this.auth = {
+      change: (request, options) => this.#call(options, true, (trusted) => auth.change(request, trusted)),
+      status: (options) => this.#call(options, false, (trusted) => auth.status(trusted)),
+      user: (name, options) => this.#call(options, false, (trusted) => auth.user(name, trusted)),
+      users: (options) => this.#call(options, false, (trusted) => auth.users(trusted)),
+      role: (name, options) => this.#call(options, false, (trusted) => auth.role(name, trusted)),
+      roles: (options) => this.#call(options, false, (trusted) => auth.roles(trusted)),
+    };
+    this.leases = {
+      keepAlive: (lease, options) =>
+        this.#call(options, false, (trusted) => leases.keepAlive(lease, trusted)),
+      timeToLive: (lease, withKeys, options) =>
+        this.#call(options, false, (trusted) => leases.timeToLive(lease, withKeys, trusted)),
+      list: (options) => this.#call(options, false, (trusted) => leases.list(trusted)),
+    };
+    this.maintenance = {
+      compact: (request, options) =>
+        this.#call(options, true, (trusted) => service.compact(request, trusted)),
+      hash: (request, options) => this.#call(options, false, (trusted) => service.hash(request, trusted)),
+      clusterHash: (options) => this.#call(options, false, (trusted) => service.clusterHash(trusted)),
+      alarms: (options) => this.#call(options, false, (trusted) => service.alarms(trusted)),
+      changeAlarm: (action, alarm, options) =>
+        this.#call(options, true, (trusted) => service.changeAlarm(action, alarm, trusted)),
+      quotas: (options) => this.#call(options, false, (trusted) => quotas.list(trusted)),
+      changeQuota: ({ prefix, limits }, options) =>
+        this.#call(options, true, (trusted) =>
+          limits === undefined ? quotas.remove(prefix, trusted) : quotas.set(prefix, limits, trusted),
+        ),
+    };
+    this.#stop = stop;
+  }
+
+  write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
+    if (hasNoSignalOrTimeout(options)) return this.#service.writeAtOnce(command, options, decoded);
+    return withSignalAndTimeout(options, true, this.#timers, () =>
+      this.#service.writeAtOnce(command, options, decoded),
+    );
+  }
+
+  putAtOnce(
+    key: Uint8Array | string,
+    value: Uint8Array | string,
+    ttlMs: number,
+    options: ChannelOptions,
+  ): MaybePromise<CommandResult> | undefined {
+    // Only the regular write path honours an abort signal.
+    return options.signal === undefined ? this.#service.putAtOnce(key, value, ttlMs, options) : undefined;
+  }
+
+  valueAtOnce(storedKey: Uint8Array): Uint8Array | undefined | typeof NEEDS_ASYNC_READ {
+    if (!this.#service.readsAtOnce()) return NEEDS_ASYNC_READ;
+    const record = this.#service.latest(storedKey);
+    if (record instanceof Promise) {
+      // The caller repeats the read through `get`, which reports any error.
+      record.catch(() => undefined);
+      return NEEDS_ASYNC_READ;
+    }
+    return record?.value;
+  }
+
+  get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
+    const response = hasNoSignalOrTimeout(options)
+      ? this.#service.get(request, TRUSTED)
+      : withSignalAndTimeout(options, false, this.#timers, () =>
+          this.#service.get(request, trustedOptions(options)),
+        );
+    return response instanceof Promise ? response.then(ownedGet) : ownedGet(response);
+  }
+
+  scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse> {
+    const response = withSignalAndTimeout(options, false, this.#timers, () =>
+      this.#service.scan(request, trustedOptions(options)),
+    );
+    return response instanceof Promise ? response.then(ownedScan) : ownedScan(response);
+  }
+
+  range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
+    return this.#call(options, false, (call) => this.#service.range(request, call));
+  }
+
+  async snapshot(options: ChannelOptions): Promise<StoreSnapshot> {
+    const snapshot = await this.#call(options, false, (call) => this.#service.snapshot(call));
+    const { chunks, ...head } = snapshot.withTrailer();
+    return { revision: snapshot.revision, ...head, chunks: chunksUntilAborted(chunks, options.signal) };
+  }
+
+  startRevision(): number {
+    return this.#service.summary().revision;
+  }
+
+  async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch> {
+    const queue = new BatchQueue();
+    this.#watches.add(queue);
+    try {
+      for await (const batch of watchBatches(this.#service, request, TRUSTED, options.signal, queue))
+        yield { revision: batch.revision, events: batch.events.map(ownedEvent) };
+    } finally {
+      this.#watches.delete(queue);
+    }
+  }
+
+  async #call<T>(
+    options: ChannelOptions,
+    mutates: boolean,
+    call: (options: CallOptions) => Promise<T>,
+  ): Promise<T> {
+    this.#pendingCalls++;
+    try {
+      return await withSignalAndTimeout(options, mutates, this.#timers, () => call(trustedOptions(options)));
+    } finally {
+      this.#pendingCalls--;
+    }
+  }
+
+  /** True while a call or a watch is pending. */
+  get busy(): boolean {
+    return this.#pendingCalls > 0 || this.#watches.size > 0;
+  }
+
+  async close(): Promise<void> {
+    for (const queue of this.#watches) queue.fail(new KvError('CLOSED', 'the store was closed'));
+    await this.#stop();
+  }
+}
+
+const TRUSTED: CallOptions = Object.freeze({ identity: INTERNAL_IDENTITY });
+
+/** In-process callers have full permissions. */
+function trustedOptions(options: ChannelOptions): CallOptions {
+  return options.timeoutMs === undefined
+    ? TRUSTED
+    : { timeoutMs: options.timeoutMs, identity: INTERNAL_IDENTITY };
+}
+
+/** Returns true for the common case with no signal or timeout to enforce. */
+function hasNoSignalOrTimeout({ signal, timeoutMs }: ChannelOptions): boolean {
+  return signal === undefined && timeoutMs === undefined;
+}
+
+function ownedEvent({ type, record, previous }: KvEvent): KvEvent {
+  return { type, record: copyRecord(record), previous: previous && copyRecord(previous) };
+}
+
+function ownedGet({ revision, record }: GetResponse): GetResponse {
+  return { revision, record: record === undefined ? undefined : ownedRecord(record) };
+}
+
+/** Shorter pages would leave most of a slab unused. */
+const MIN_RECORDS_FOR_SLAB = 32;
+
+function ownedScan({ revision, records, more, owned }: ScanPageResponse): ScanPageResponse {
+  if (owned === true) return { revision, records, more };
+  const slab = records.length < MIN_RECORDS_FOR_SLAB ? undefined : new Slab(VALUE_SLAB_BYTES);
+  return { revision, records: records.map((record) => ownedScanned(record, slab)), more };
+}
+
+/** A scanned record's key and value come from the same source, so checking the key covers both. */
+function ownedScanned(record: StoredRecord, slab: Slab | undefined): StoredRecord {
+  if (!isBorrowed(record.key)) return record;
+  return slab === undefined ? copyRecord(record) : copyWithValue(record, slab.copyShared(record.value));
+}
+
+/** Always copies the key, because it aliases the request's buffer, which the caller may reuse. */
+function ownedRecord(record: StoredRecord): StoredRecord {
+  return isBorrowed(record.value) ? copyRecord(record) : { ...record, key: new Uint8Array(record.key) };
+}

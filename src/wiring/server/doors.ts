@@ -1,0 +1,153 @@
+/** Opens a server's doors: the shared client port, the dedicated etcd port, and the NATS subjects. */
+
+import { ClientTraffic } from '../../api/client_traffic.ts';
+import { ConnectionCounts } from '../../api/connection_counts.ts';
+import { EtcdDoor } from '../../api/grpc/door.ts';
+import type { HttpHandler } from '../../api/http/exchange.ts';
+import { http1Server } from '../../api/http/http1.ts';
+import { startNatsDoor } from '../../api/nats/door.ts';
+import type { NodeLifecycle } from '../../api/probes/node_lifecycle.ts';
+import { RequestBudget } from '../../api/request_budget.ts';
+import { ResponseBudget } from '../../api/response_budget.ts';
+import { restDoor } from '../../api/rest/rest_door.ts';
+import { sharePort } from '../../api/shared_port.ts';
+import { startTcpDoor } from '../../api/tcp/door.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { MetricsRegistry } from '../../foundation/observability/metrics/registry.ts';
+import { prometheusText } from '../../foundation/observability/metrics/text_format.ts';
+import type { Service } from '../../service/service.ts';
+import { addClientMetrics } from './metrics/client_metrics.ts';
+import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
+import type { NetworkOptions } from './peer_ways.ts';
+import type { ClientTls } from './security/client_tls.ts';
+
+export interface DoorOptions {
+  readonly logger: Logger;
+  /** Refuses unknown names in HTTP and JSON requests instead of warning of them. */
+  readonly strict?: boolean | undefined;
+  /**
+   * Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are
+   * in any case.
+   */
+  readonly etcdListenIfFree?: string | undefined;
+}
+
+export interface DoorParts {
+  readonly service: Service;
+  /** The registry served at `/metrics`. The doors add their own families to it. */
+  readonly metrics: MetricsRegistry;
+  readonly tls: ClientTls;
+  readonly lifecycle: NodeLifecycle;
+  /** True if a tracer is configured. */
+  readonly traces: boolean;
+}
+
+export interface Doors {
+  readonly etcdAddress: string | undefined;
+  /** Serves the HTTP endpoints for requests that arrive on another listener, such as the probe port. */
+  readonly pages: HttpHandler;
+  close(): Promise<void>;
+}
+
+/** @throws KvError UNAVAILABLE if an address is in use; no door is left open */
+export async function openDoors(
+  options: DoorOptions,
+  { config, addresses, bus, ports }: NetworkOptions,
+  { service, metrics, tls, lifecycle, traces }: DoorParts,
+): Promise<Doors> {
+  const limits = { ...config.limits, strict: options.strict };
+  const { maxConnections, maxConnectionsPerAddress } = config.server;
+  const counts = new ConnectionCounts(maxConnectionsPerAddress);
+  const { logger } = options;
+  // Clients can cause these lines at will.
+  const warnings = new BoundedWarnings(logger, ports.clock);
+  const log = (message: string, details?: Readonly<Record<string, unknown>>): void =>
+    warnings.warn(message, { ...details });
+  const { bounds } = tls;
+  const traffic = new ClientTraffic();
+  const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
+  // The writes that wait for the log, and beside them one request of the greatest size: JSON may double it.
+  const requests = new RequestBudget(config.node.maxPendingBytes + 2 * config.server.maxFrameBytes);
+  const etcd = new EtcdDoor({
+    service,
+    config: config.server,
+    limits,
+    ports,
+    log,
+    addresses: counts,
+    bounds,
+    answers,
+    requests,
+    listen: traffic.wrapListen('http', tls.listen),
+    strict: options.strict,
+    life: lifecycle,
+    metrics: () => prometheusText(metrics.collect()),
+    http1: http1Server,
+    moreHttp: (others) =>
+      restDoor({
+        ...{ service, limits, ports, others },
+        onError: (error, requestId) => log('a request failed', { error, requestId }),
+      }),
+  });
+  addClientMetrics(metrics, { traffic, responseBudget: answers, requests, bounds });
+  addGrpcMetrics(metrics, etcd.counts);
+  const protocol = {
+    service,
+    config: { ...config.server, clientListen: addresses.clientListen },
+    limits,
+    ports,
+    addresses: counts,
+    bounds,
+    answers,
+    requests,
+    traces,
+  };
+  const doors: { close(): Promise<void> }[] = [etcd];
+  const close = async (): Promise<void> => {
+    await Promise.all(doors.map((door) => door.close()));
+  };
+  try {
+    const listen = sharePort({
+      listen: tls.listen,
+      others: (stream) => {
+        traffic.add('http', stream);
+        etcd.accept(stream);
+      },
+      ports,
+      maxWaiting: maxConnections,
+      addresses: new ConnectionCounts(maxConnectionsPerAddress),
+      bounds,
+    });
+    const tcp = await startTcpDoor({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
+    doors.push(tcp);
+    if (bus !== undefined)
+      doors.push(await startNatsDoor({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
+    const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);
+    tls.onChange(() => {
+      etcd.recheckCertificates();
+      tcp.recheckCertificates();
+    });
+    return { etcdAddress, pages: etcd.httpHandler, close };
+  } catch (error) {
+    await close();
+    throw error;
+  }
+}
+
+async function listenForEtcd(
+  etcd: EtcdDoor,
+  wanted: string | undefined,
+  { etcdListenIfFree, logger }: DoorOptions,
+): Promise<string | undefined> {
+  if (wanted !== undefined && wanted !== 'none') return etcd.listen(wanted);
+  if (wanted === 'none' || etcdListenIfFree === undefined) return undefined;
+  try {
+    return await etcd.listen(etcdListenIfFree);
+  } catch (error) {
+    if (!(error instanceof KvError && error.code === 'UNAVAILABLE')) throw error;
+    logger.info('clients of etcd are served on the port of other clients only', { why: error.message });
+    return undefined;
+  }
+}

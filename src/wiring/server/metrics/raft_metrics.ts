@@ -1,0 +1,143 @@
+/** Metrics of consensus and of the connections to other nodes. */
+
+import type { Metrics, Sample } from '../../../foundation/observability/metrics/registry.ts';
+import type { NodeParts } from '../../../node/node_parts.ts';
+import { isLearnerOrJoining } from '../../../raft/configuration.ts';
+
+const ROLES = ['leader', 'follower', 'preCandidate', 'candidate', 'learner'] as const;
+
+export function addRaftMetrics(metrics: Metrics, { storage, replication, forwarding }: NodeParts): void {
+  const { raft, readyLoop, applier, proposals } = replication;
+  const status = metrics.perScrape(() => raft.status());
+  const isLearner = (): boolean => isLearnerOrJoining(status().configuration, raft.id);
+
+  metrics.gauge('kvorum_has_leader', '1 while the node knows a leader.', () => Number(raft.leader !== 0));
+  metrics.gauge('kvorum_is_leader', '1 while the node leads.', () => Number(raft.role === 'leader'));
+  metrics.gauge('kvorum_raft_role', '1 for the role that the node has, 0 for the others.', () =>
+    ROLES.map((role) => ({
+      labels: { role },
+      value: Number(role === (isLearner() ? 'learner' : raft.role)),
+    })),
+  );
+  metrics.gauge('kvorum_raft_leader_id', 'Id of the leader; 0: none is known.', () => raft.leader);
+  metrics.gauge('kvorum_raft_term', 'Current term.', () => raft.term);
+  metrics.gauge('kvorum_raft_members', 'Members of the cluster, by role.', () => [
+    { labels: { role: 'voter' }, value: status().configuration.voters.length },
+    { labels: { role: 'learner' }, value: status().configuration.learners.length },
+  ]);
+  metrics.counter(
+    'kvorum_raft_leader_changes_total',
+    'How often the node has seen another leader, or the same one again after there was none.',
+    () => readyLoop.leaderChanges,
+  );
+  metrics.counter(
+    'kvorum_raft_elections_total',
+    'Elections that this node has begun.',
+    () => raft.counts.elections,
+  );
+  metrics.gauge(
+    'kvorum_raft_commit_index',
+    'Index of the last entry that is known to be committed.',
+    () => raft.commitIndex,
+  );
+  metrics.gauge(
+    'kvorum_raft_applied_index',
+    'Index of the last entry that is applied.',
+    () => applier.appliedIndex,
+  );
+  metrics.gauge('kvorum_raft_last_index', 'Index of the last entry in the log.', () => raft.lastIndex);
+  metrics.gauge(
+    'kvorum_raft_uncommitted_bytes',
+    'Bytes of entries that are not known to be committed.',
+    () => status().uncommittedBytes,
+  );
+  metrics.gauge(
+    'kvorum_raft_peer_lag_entries',
+    'Entries that a member is not known to have; only the leader knows.',
+    () =>
+      status().progress.map(({ id, match }) => ({
+        labels: { peer: id },
+        value: Math.max(0, raft.lastIndex - match),
+      })),
+  );
+  metrics.counter(
+    'kvorum_raft_proposals_committed_total',
+    'Commands that callers have waited for here, and that were committed.',
+    () => proposals.committed,
+  );
+  metrics.counter(
+    'kvorum_raft_proposals_failed_total',
+    'Commands that were not committed, or not in time, here or at the leader that they were forwarded to.',
+    () => proposals.failed + forwarding.failedWrites,
+  );
+  metrics.gauge(
+    'kvorum_raft_proposals_pending',
+    'Commands whose callers wait, here or at the leader that they were forwarded to.',
+    () => proposals.pendingCount + forwarding.pendingWrites,
+  );
+  metrics.counter(
+    'kvorum_raft_read_rounds_total',
+    'Rounds that confirmed read indexes; one round serves all reads that wait.',
+    () => raft.counts.readRounds,
+  );
+  metrics.counter(
+    'kvorum_raft_snapshots_sent_total',
+    'Snapshots that this node has sent whole to another member.',
+    () => raft.counts.snapshotsSent,
+  );
+  metrics.counter(
+    'kvorum_raft_snapshots_installed_total',
+    'Snapshots of other members that this node has installed.',
+    () => replication.snapshots.installedCount,
+  );
+  addLogMetrics(metrics, storage.log);
+  addApplyMetrics(metrics, applier);
+}
+
+function addLogMetrics(metrics: Metrics, log: NodeParts['storage']['log']): void {
+  metrics.gauge('kvorum_log_bytes', 'Size of the log.', () => log.sizeBytes());
+  metrics.gauge('kvorum_log_segments', 'Files of the log.', () => log.segmentCount);
+  metrics.histogram(
+    'kvorum_log_fsync_duration_seconds',
+    'How long the disk takes to make appended entries durable.',
+    log.syncSeconds,
+  );
+  metrics.histogram('kvorum_log_append_bytes', 'Bytes of one write to the log.', log.appendSizes);
+}
+
+function addApplyMetrics(metrics: Metrics, applier: NodeParts['replication']['applier']): void {
+  metrics.histogram(
+    'kvorum_apply_duration_seconds',
+    'How long it takes to apply the committed entries that are there at a time.',
+    applier.runSeconds,
+  );
+  metrics.gauge(
+    'kvorum_apply_backlog_bytes',
+    'Bytes of committed entries that wait to be applied.',
+    () => applier.backlogBytes,
+  );
+  metrics.counter('kvorum_apply_bytes_total', 'Bytes of entries applied.', () => applier.appliedBytes);
+}
+
+export function addPeerMetrics(metrics: Metrics, { replication }: NodeParts): void {
+  const peers = metrics.perScrape(() => [...(replication.transport.traffic?.() ?? [])]);
+  const byPeer = <Value>(read: (peer: ReturnType<typeof peers>[number]) => Value): Sample<Value>[] =>
+    peers().map((peer) => ({ labels: { peer: peer.peer }, value: read(peer) }));
+  metrics.gauge('kvorum_peer_connected', '1 while this node is connected to a member.', () =>
+    byPeer(({ isConnected }) => Number(isConnected)),
+  );
+  metrics.counter('kvorum_peer_sent_bytes_total', 'Bytes of messages to a member.', () =>
+    byPeer(({ traffic }) => traffic.sentBytes),
+  );
+  metrics.counter('kvorum_peer_received_bytes_total', 'Bytes of messages from a member.', () =>
+    byPeer(({ traffic }) => traffic.receivedBytes),
+  );
+  metrics.counter(
+    'kvorum_peer_send_failures_total',
+    'Messages to a member that were dropped because there was no connection, or its queue was full.',
+    () => byPeer(({ traffic }) => traffic.failures),
+  );
+  metrics.histogram('kvorum_peer_round_trip_seconds', 'Time between a ping to a member and its answer.', () =>
+    byPeer(({ traffic }) => traffic.roundTripSeconds),
+  );
+}
