@@ -8,6 +8,7 @@
  * - An edit that does not match exactly once is an error, so the bug table cannot go stale.
  * - Copies live under build/mutants/, where they resolve the project's packages and are not published.
  */
+import { existsSync } from 'node:fs';
 import { mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
 import type { PlantedBug } from './planted.ts';
@@ -16,9 +17,12 @@ const RELATIVE_IMPORT = /(\bfrom\s*|\bimport\s*\(?\s*)(['"])(\.{1,2}\/[^'"]+)\2/
 
 /**
  * Returns the text of the bug's file with its edits applied.
- * @throws Error naming the bug and the edit, if the edit does not match exactly once
+ * @throws Error naming the bug, if its source file is gone or an edit does not match exactly once
  */
 export async function mutatedSource(build: string, bug: PlantedBug): Promise<string> {
+  // The compiler keeps the output of a source that was moved or merged. An edit would still match there.
+  const source = bug.file.replace(/\.js$/, '.ts');
+  if (!existsSync(join(build, '..', source))) throw new Error(`${bug.name}: ${source} does not exist`);
   let text = await readFile(join(build, bug.file), 'utf8');
   if (bug.edits.length === 0) throw new Error(`${bug.name}: no edits`);
   for (const { find, replace } of bug.edits) {

@@ -1,8 +1,9 @@
 /**
  * Bugs that occurred in real stores of this kind, each expressed as a local edit of the compiled code.
  *
- * plant.ts applies one bug at a time to a copy of the build, so none reaches the package. table.test.ts
- * checks that each edit still applies. main.ts checks that the simulator or the operator detects each bug.
+ * plant.ts applies one bug at a time to a copy of the build, so none reaches the package.
+ * test/rules/planted_bugs.test.ts checks that each edit still applies. main.ts checks that the simulator or
+ * the operator detects each bug.
  */
 import type { FaultPlan } from '../../src/sim/faults/fault_plan.ts';
 import type { RunOptions } from '../../src/sim/run.ts';

@@ -1,13 +1,10 @@
-/**
- * Checks that every planted bug still applies to the compiled code, and that the build itself contains none
- * of them.
- */
+/** Checks the table of planted bugs, and that a bug is planted in a copy and not in the build. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { ModuleGraph, mutatedSource, removeMutant } from './plant.ts';
+import { ModuleGraph, removeMutant } from './plant.ts';
 import { PLANTED_BUGS } from './planted.ts';
 
 const build = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
@@ -17,13 +14,6 @@ test('there are at least 24 bugs, each with a name of its own and a reason', () 
   assert.is(new Set(PLANTED_BUGS.map(({ name }) => name)).size, PLANTED_BUGS.length);
   for (const { what, by } of PLANTED_BUGS) assert.ok(what.length > 40 && by.length > 0);
 });
-
-for (const bug of PLANTED_BUGS) {
-  test(`${bug.name} finds its place`, async () => {
-    const text = await mutatedSource(build, bug);
-    for (const { replace } of bug.edits) assert.ok(text.includes(replace));
-  });
-}
 
 test('a copy has the bug and all that imports it, and shares the rest with the build', async () => {
   const bug = PLANTED_BUGS.find(({ name }) => name === 'retry-applied-twice')!;
