@@ -2,8 +2,13 @@
  * The server side of one HTTP/2 connection (RFC 9113), with prior knowledge as gRPC uses it. It does not
  * handle TLS, ignores priorities and never pushes.
  *
- * It bounds streams, header blocks and lists, frame sizes, CONTINUATIONs and queued output. `FloodLimiter`
- * rate-limits frames that do not advance a request.
+ * It bounds streams, header blocks and lists, frame sizes, CONTINUATIONs and queued output.
+ *
+ * Two token buckets stop floods (CVE-2019-9512 to 9518; rapid reset, CVE-2023-44487). Frames that cost work
+ * without advancing a request, such as pings, settings, resets and empty data, consume tokens. Tokens refill
+ * over time and with each response. A client that runs out is disconnected. Legitimate clients stay within
+ * the limit at any request rate: the chattiest, built on gRPC's C core, send two WINDOW_UPDATEs and a ping
+ * per response.
  *
  * Invariants:
  * - Requests start in stream id order.
@@ -14,10 +19,10 @@
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import { CLOSING } from '../reconnect_queue.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
-import { FloodLimiter } from './flood_limiter.ts';
 import { FrameReader, PREFACE, writeGoAway, writePing, writeReset } from './frames.ts';
 import { Http2Error, REASON } from './http2_error.ts';
 import { type FrameHost, IncomingFrames } from './incoming_frames.ts';
@@ -82,8 +87,8 @@ export class Http2Connection implements FrameHost {
   readonly #socket: ByteStream;
   readonly #frames = new FrameReader();
   readonly #incoming: IncomingFrames;
-  readonly #resetLimiter: FloodLimiter;
-  readonly #idleFrameLimiter: FloodLimiter;
+  readonly #resetLimiter: TokenBucket;
+  readonly #idleFrameLimiter: TokenBucket;
   readonly #now: () => number;
   readonly #flushCallback = () => this.#flush();
   /** Number of response frames for which the client has already earned tokens. */
@@ -106,12 +111,18 @@ export class Http2Connection implements FrameHost {
     this.sender = new Sender(socket);
     this.#now = () => clock.monotonicMs();
     this.#lastReceivedMs = this.#now();
-    this.#resetLimiter = new FloodLimiter(
+    this.#resetLimiter = new TokenBucket(
       Math.min(MAX_RESET_BURST, RESET_BURST + options.limits.maxStreams),
       RESETS_PER_SECOND,
+      1_000,
       this.#lastReceivedMs,
     );
-    this.#idleFrameLimiter = new FloodLimiter(IDLE_FRAME_BURST, IDLE_FRAMES_PER_SECOND, this.#lastReceivedMs);
+    this.#idleFrameLimiter = new TokenBucket(
+      IDLE_FRAME_BURST,
+      IDLE_FRAMES_PER_SECOND,
+      1_000,
+      this.#lastReceivedMs,
+    );
     this.#incoming = new IncomingFrames(this);
     this.#incoming.begin();
     this.#scheduleFlush();
@@ -245,7 +256,7 @@ export class Http2Connection implements FrameHost {
    * @throws Http2Error ENHANCE_YOUR_CALM
    */
   chargeReset(): void {
-    if (!this.#resetLimiter.take(1, this.#now)) throw this.#floodError('too many streams were reset');
+    this.#charge(this.#resetLimiter, 1, 'too many streams were reset');
   }
 
   /**
@@ -254,15 +265,17 @@ export class Http2Connection implements FrameHost {
    */
   chargeIdle(cost: number): void {
     const { responseFrames } = this.sender;
-    this.#idleFrameLimiter.refill(TOKENS_PER_RESPONSE_FRAME * (responseFrames - this.#creditedFrames));
+    this.#idleFrameLimiter.add(TOKENS_PER_RESPONSE_FRAME * (responseFrames - this.#creditedFrames));
     this.#creditedFrames = responseFrames;
-    if (!this.#idleFrameLimiter.take(cost, this.#now))
-      throw this.#floodError('too many frames that ask for nothing');
+    this.#charge(this.#idleFrameLimiter, cost, 'too many frames that ask for nothing');
   }
 
-  #floodError(what: string): Http2Error {
-    this.onLimitHit(what);
-    return new Http2Error(REASON.ENHANCE_YOUR_CALM, what);
+  #charge(bucket: TokenBucket, cost: number, flood: string): void {
+    bucket.tokens -= cost;
+    // Read the clock only when the tokens run out.
+    if (bucket.tokens >= 0 || bucket.waitMs(0, this.#now()) === 0) return;
+    this.onLimitHit(flood);
+    throw new Http2Error(REASON.ENHANCE_YOUR_CALM, flood);
   }
 
   #withoutPreface(chunk: Uint8Array): Uint8Array {

@@ -14,6 +14,7 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { Operation, PlainCommand } from '../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { PrefixIndex } from '../../kv/prefix_index.ts';
@@ -21,12 +22,10 @@ import { formatPrefix, type QuotaState } from '../../kv/quotas.ts';
 import type { Identity } from '../identity.ts';
 import { writtenCommand } from '../written_command.ts';
 
-interface Bucket {
+interface RateQuota {
   readonly prefix: Uint8Array;
-  readonly perSecond: number;
-  parent: Bucket | undefined;
-  tokens: number;
-  filledMs: number;
+  readonly bucket: TokenBucket;
+  parent: RateQuota | undefined;
 }
 
 /** The part of `ServiceCall` (service/pipeline.ts) that the limiter needs. */
@@ -46,7 +45,7 @@ export class QuotaRateLimiter {
   readonly #clock: Clock;
   readonly #mayAccess: MayAccess;
   #quotas: readonly QuotaState[] = [];
-  #buckets = new PrefixIndex<Bucket>([]);
+  #buckets = new PrefixIndex<RateQuota>([]);
 
   /** @param inForce Returns the active quotas, as a new array after every change (`QuotaService.inForce`). */
   constructor(inForce: () => readonly QuotaState[], clock: Clock, mayAccess: MayAccess) {
@@ -62,39 +61,39 @@ export class QuotaRateLimiter {
     if (this.#buckets.entries.length === 0) return;
     const access = accessOf(call);
     if (access === undefined) return;
-    const matched = new Set<Bucket>();
+    const matched = new Set<RateQuota>();
     if (!('type' in access)) this.#matchKeys(access.key, access.end, matched);
     else if (access.type === 'write') this.#matchOperation(access.operation, matched);
     else if (access.type === 'txn') this.#matchOperation(access, matched);
     if (matched.size === 0 || !this.#mayAccess(call.identity, access)) return;
     const nowMs = this.#clock.monotonicMs();
-    for (const bucket of matched) {
-      const { perSecond, prefix } = bucket;
-      bucket.tokens = Math.min(perSecond, bucket.tokens + ((nowMs - bucket.filledMs) * perSecond) / 1_000);
-      bucket.filledMs = nowMs;
-      if (bucket.tokens < 1) {
-        const message = `the quota of ${formatPrefix(prefix)} allows ${perSecond} requests a second at each node`;
-        const retryAfterMs = Math.ceil(((1 - bucket.tokens) * 1_000) / perSecond);
-        throw new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
-      }
+    for (const { prefix, bucket } of matched) {
+      const retryAfterMs = Math.ceil(bucket.waitMs(1, nowMs));
+      if (retryAfterMs === 0) continue;
+      const message = `the quota of ${formatPrefix(prefix)} allows ${bucket.rate} requests a second at each node`;
+      throw new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
     }
-    for (const bucket of matched) bucket.tokens--;
+    for (const { bucket } of matched) bucket.tokens--;
   }
 
   #rebuildBuckets(quotas: readonly QuotaState[]): void {
     const nowMs = this.#clock.monotonicMs();
-    const buckets: Bucket[] = [];
+    const buckets: RateQuota[] = [];
     for (const { prefix, maxRequestsPerSecond: perSecond } of quotas) {
       if (perSecond === 0) continue;
       const existing = this.#buckets.find(prefix);
-      const fresh = { prefix, perSecond, parent: undefined, tokens: perSecond, filledMs: nowMs };
-      buckets.push(existing?.perSecond === perSecond ? existing : fresh);
+      const fresh = {
+        prefix,
+        parent: undefined,
+        bucket: new TokenBucket(perSecond, perSecond, 1_000, nowMs),
+      };
+      buckets.push(existing?.bucket.rate === perSecond ? existing : fresh);
     }
     this.#buckets = new PrefixIndex(buckets);
     this.#quotas = quotas;
   }
 
-  #matchOperation(operation: Operation, matched: Set<Bucket>): void {
+  #matchOperation(operation: Operation, matched: Set<RateQuota>): void {
     if (operation.type === 'txn') {
       for (const { key, end } of operation.compares) this.#matchKeys(key, end, matched);
       for (const one of operation.success) this.#matchOperation(one, matched);
@@ -105,7 +104,7 @@ export class QuotaRateLimiter {
     }
   }
 
-  #matchKeys(key: Uint8Array, end: Uint8Array | undefined, matched: Set<Bucket>): void {
+  #matchKeys(key: Uint8Array, end: Uint8Array | undefined, matched: Set<RateQuota>): void {
     if (end !== undefined) this.#buckets.collectOverlapping(key, end, matched);
     else
       for (let one = this.#buckets.longestMatch(key); one !== undefined; one = one.parent) matched.add(one);

@@ -11,6 +11,7 @@
  * - A single delay is at most MAX_DELAY_MS.
  * - Debt is capped at MAX_DEBT_MS of the current rate, regardless of entry size or disk speed.
  */
+import { TokenBucket } from '../../foundation/token_bucket.ts';
 
 /** Assumed flush rate before the first measurement, in bytes per millisecond. */
 const INITIAL_FLUSH_RATE = 100_000;
@@ -24,19 +25,17 @@ const MAX_DEBT_MS = 1_000;
 
 export class WriteThrottle {
   #flushRate = INITIAL_FLUSH_RATE;
-  /** Bytes per millisecond. Infinity means no limit. */
-  #rate = Number.POSITIVE_INFINITY;
-  #tokens = 0;
-  #lastRefillMs = 0;
+  /** Its rate is in bytes per millisecond. Infinity means no limit. */
+  readonly #bucket = new TokenBucket(0, Number.POSITIVE_INFINITY, 1, 0);
 
   /** True while a rate limit applies. Otherwise callers may skip `spend` and `delayMs`. */
   get limited(): boolean {
-    return this.#rate !== Number.POSITIVE_INFINITY;
+    return this.#bucket.rate !== Number.POSITIVE_INFINITY;
   }
 
   /** The current rate limit, or Infinity if there is none. */
   get bytesPerSecond(): number {
-    return this.#rate * 1000;
+    return this.#bucket.rate * 1000;
   }
 
   /** Updates the flush rate estimate with a flush of `bytes` that took `ms`. */
@@ -51,32 +50,29 @@ export class WriteThrottle {
    */
   update(pressure: number, nowMs: number): void {
     if (pressure <= 0) {
-      this.#rate = Number.POSITIVE_INFINITY;
-      this.#tokens = 0;
+      this.#bucket.rate = Number.POSITIVE_INFINITY;
       return;
     }
-    this.#refill(nowMs);
+    this.#capDebt();
+    this.#bucket.refill(nowMs);
     const share = MAX_RATE_FACTOR - (MAX_RATE_FACTOR - MIN_RATE_FACTOR) * Math.min(1, pressure);
-    this.#rate = Math.max(1, this.#flushRate * share);
+    this.#bucket.rate = Math.max(1, this.#flushRate * share);
+    this.#bucket.capacity = BURST_MS * this.#bucket.rate;
   }
 
   spend(bytes: number): void {
-    this.#tokens -= bytes;
+    this.#bucket.tokens -= bytes;
   }
 
   /** Returns how long writers should wait, or 0 if they may proceed. */
   delayMs(nowMs: number): number {
     if (!this.limited) return 0;
-    this.#refill(nowMs);
-    return this.#tokens >= 0 ? 0 : Math.min(MAX_DELAY_MS, -this.#tokens / this.#rate);
+    this.#capDebt();
+    return Math.min(MAX_DELAY_MS, this.#bucket.waitMs(0, nowMs));
   }
 
-  #refill(nowMs: number): void {
-    const elapsedMs = Math.max(0, nowMs - this.#lastRefillMs);
-    this.#lastRefillMs = nowMs;
-    if (!this.limited) return;
-    const balance = Math.max(this.#tokens, -MAX_DEBT_MS * this.#rate);
-    this.#tokens = Math.min(balance + elapsedMs * this.#rate, BURST_MS * this.#rate);
+  #capDebt(): void {
+    this.#bucket.tokens = Math.max(this.#bucket.tokens, -MAX_DEBT_MS * this.#bucket.rate);
   }
 }
 

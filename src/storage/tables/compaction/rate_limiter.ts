@@ -7,8 +7,10 @@
  * - A rate increase applies immediately to waiting callers.
  * - After `release`, no caller ever waits.
  */
+
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
+import { TokenBucket } from '../../../foundation/token_bucket.ts';
 
 /** Bucket capacity, in milliseconds at the current rate. */
 const BURST_MS = 50;
@@ -25,37 +27,34 @@ interface Waiter {
 
 export class RateLimiter {
   readonly #ports: Pick<Ports, 'clock' | 'timers'>;
-  #bytesPerSecond = Number.POSITIVE_INFINITY;
-  /** Available bytes. Negative while the bucket is overdrawn. */
-  #tokens = 0;
-  #lastRefillMs: number;
+  readonly #bucket: TokenBucket;
   readonly #waiters: Waiter[] = [];
   #timer: TimerHandle | undefined;
   #released = false;
 
   constructor(ports: Pick<Ports, 'clock' | 'timers'>) {
     this.#ports = ports;
-    this.#lastRefillMs = ports.clock.monotonicMs();
+    this.#bucket = new TokenBucket(0, Number.POSITIVE_INFINITY, MS_PER_SECOND, ports.clock.monotonicMs());
   }
 
   get bytesPerSecond(): number {
-    return this.#bytesPerSecond;
+    return this.#bucket.rate;
   }
 
   /** Sets the rate. Infinity removes the limit. */
   setRate(bytesPerSecond: number): void {
-    if (bytesPerSecond === this.#bytesPerSecond) return;
-    this.#refill();
-    this.#bytesPerSecond = bytesPerSecond;
+    if (bytesPerSecond === this.#bucket.rate) return;
+    this.#bucket.refill(this.#ports.clock.monotonicMs());
+    this.#bucket.rate = bytesPerSecond;
+    this.#bucket.capacity = (bytesPerSecond * BURST_MS) / MS_PER_SECOND;
     if (this.#waiters.length > 0) this.#wakeWaiters();
   }
 
   /** Acquires tokens for `bytes`. Returns a promise only if the caller must wait. */
   take(bytes: number): MaybePromise<void> {
     if (this.#released) return undefined;
-    this.#refill();
-    if (this.#waiters.length === 0 && this.#tokens >= 0) {
-      this.#spend(bytes);
+    if (this.#waiters.length === 0 && this.#bucket.waitMs(0, this.#ports.clock.monotonicMs()) === 0) {
+      this.#bucket.tokens -= bytes;
       return undefined;
     }
     return new Promise<void>((resolve) => {
@@ -72,39 +71,20 @@ export class RateLimiter {
     for (const waiter of this.#waiters.splice(0)) waiter.resolve();
   }
 
-  #spend(bytes: number): void {
-    if (this.#bytesPerSecond !== Number.POSITIVE_INFINITY) this.#tokens -= bytes;
-  }
-
-  /** Adds the tokens accrued since the last refill. */
-  #refill(): void {
-    const nowMs = this.#ports.clock.monotonicMs();
-    const passedMs = nowMs - this.#lastRefillMs;
-    this.#lastRefillMs = nowMs;
-    if (this.#bytesPerSecond === Number.POSITIVE_INFINITY) {
-      this.#tokens = 0;
-      return;
-    }
-    const capacity = (this.#bytesPerSecond * BURST_MS) / MS_PER_SECOND;
-    this.#tokens = Math.min(capacity, this.#tokens + (this.#bytesPerSecond * passedMs) / MS_PER_SECOND);
-  }
-
   #wakeWaiters(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
-    this.#refill();
-    while (this.#tokens >= 0) {
-      const waiter = this.#waiters.shift();
-      if (waiter === undefined) return;
-      this.#spend(waiter.bytes);
+    const nowMs = this.#ports.clock.monotonicMs();
+    for (let waiter = this.#waiters[0]; waiter !== undefined; waiter = this.#waiters[0]) {
+      const waitMs = Math.ceil(this.#bucket.waitMs(0, nowMs));
+      if (waitMs > 0) {
+        this.#timer = this.#ports.timers.after(waitMs, () => this.#wakeWaiters());
+        return;
+      }
+      this.#waiters.shift();
+      this.#bucket.tokens -= waiter.bytes;
       waiter.resolve();
     }
-    if (this.#waiters.length === 0) return;
-    const waitMs = Math.max(1, Math.ceil((-this.#tokens * MS_PER_SECOND) / this.#bytesPerSecond));
-    this.#timer = this.#ports.timers.after(waitMs, () => {
-      this.#timer = undefined;
-      this.#wakeWaiters();
-    });
   }
 }
 
