@@ -1,5 +1,7 @@
 /**
- * An in-process network for embedded clusters, tests and the simulator.
+ * Nodes in one process. `MemoryTransport` is a node's end: its peers, connections, limits and counters. Its
+ * `MemoryLinks` decide when a connection or a frame arrives: `MemoryNetwork` by timers, and the simulator's
+ * network by events of the receiving process.
  *
  * Invariants:
  * - `send` never delivers synchronously.
@@ -40,38 +42,37 @@ export interface LinkFault {
   readonly held?: boolean;
 }
 
-const MIB = 1024 * 1024;
+export const DEFAULT_LIMIT_BYTES = 64 * 1024 * 1024;
 const HEALTHY: LinkFault = {};
 
 /** A frame in flight. `due` becomes true once its delay has elapsed. */
 interface InFlightFrame {
-  readonly target: MemoryTransport;
+  readonly target: Endpoint;
   readonly payload: Uint8Array;
   due: boolean;
 }
 
 /** A FIFO queue of frames from one node to another. */
-class Link {
-  readonly from: MemoryTransport;
+interface Link {
+  readonly from: Endpoint;
   /** In-flight frames start at index `head`. Earlier slots are empty. */
-  queue: (InFlightFrame | undefined)[] = [];
-  head = 0;
-  queuedBytes = 0;
-  fault: LinkFault = HEALTHY;
-  constructor(from: MemoryTransport) {
-    this.from = from;
-  }
+  queue: (InFlightFrame | undefined)[];
+  head: number;
+  queuedBytes: number;
+  fault: LinkFault;
 }
 
-export class MemoryNetwork {
+/** A transport with its outgoing links. */
+type Endpoint = MemoryTransport<Map<NodeId, Link>>;
+
+export class MemoryNetwork implements MemoryLinks<Map<NodeId, Link>> {
   readonly #timers: Timers;
   readonly #random: Random;
   readonly #deliverNext: (run: () => void) => void;
   readonly maxQueuedBytes: number;
   readonly maxFrameBytes: number;
-  readonly #nodes = new Map<string, MemoryTransport>();
+  readonly #nodes = new Map<string, Endpoint>();
   readonly #faults = new Map<string, LinkFault>();
-  readonly #transports = new Set<MemoryTransport>();
 
   constructor(options: MemoryNetworkOptions) {
     const timers = options.ports.timers;
@@ -79,8 +80,8 @@ export class MemoryNetwork {
     this.#random = options.ports.random;
     this.#deliverNext =
       options.delivery === 'soon' ? (run) => timers.soon(run) : (run) => timers.afterIo(run);
-    this.maxQueuedBytes = options.maxQueuedBytes ?? 64 * MIB;
-    this.maxFrameBytes = options.maxFrameBytes ?? 64 * MIB;
+    this.maxQueuedBytes = options.maxQueuedBytes ?? DEFAULT_LIMIT_BYTES;
+    this.maxFrameBytes = options.maxFrameBytes ?? DEFAULT_LIMIT_BYTES;
   }
 
   /**
@@ -88,7 +89,7 @@ export class MemoryNetwork {
    * transport.
    */
   transport(id: NodeId, address = `memory:${id}`): Transport {
-    return new MemoryTransport(this, id, address);
+    return new MemoryTransport<Map<NodeId, Link>>(this, id, address, new Map());
   }
 
   /** Sets the fault on a directed link, for existing and future transports. Omit `fault` to heal the link. */
@@ -96,9 +97,9 @@ export class MemoryNetwork {
     const name = `${from}>${to}`;
     if (fault === HEALTHY) this.#faults.delete(name);
     else this.#faults.set(name, fault);
-    for (const transport of this.#transports) {
+    for (const transport of this.#nodes.values()) {
       if (transport.id !== from) continue;
-      const link = transport.links.get(to);
+      const link = transport.state.get(to);
       if (link === undefined) continue;
       link.fault = fault;
       this.#deliverDue(link);
@@ -128,36 +129,61 @@ export class MemoryNetwork {
     return this.#faults.get(`${from}>${to}`) ?? HEALTHY;
   }
 
-  /** @internal */
-  nodeAt(address: string): MemoryTransport | undefined {
-    return this.#nodes.get(address);
+  transportAt(id: NodeId, address: string): Endpoint | undefined {
+    const node = this.#nodes.get(address);
+    return node?.id === id ? node : undefined;
   }
 
-  /** @internal Makes a node reachable and notifies the others. */
-  register(node: MemoryTransport): void {
+  register(node: Endpoint): void {
     if (this.#nodes.has(node.address)) {
       throw new KvError('UNAVAILABLE', `another node is reachable at ${node.address}`);
     }
     this.#nodes.set(node.address, node);
-    this.#transports.add(node);
-    for (const other of this.#transports) this.#timers.soon(() => other.peerAppeared(node));
-    this.#timers.soon(() => node.connectAll());
+    this.#announce(node);
+    this.#timers.soon(() => {
+      for (const id of node.peers.keys()) node.connect(id);
+    });
   }
 
-  /** @internal Removes a node. Frames in flight to it are lost. */
-  unregister(node: MemoryTransport): void {
+  unregister(node: Endpoint): void {
+    node.state.clear();
+    if (this.#nodes.get(node.address) !== node) return;
     this.#nodes.delete(node.address);
-    this.#transports.delete(node);
-    for (const other of this.#transports) this.#timers.soon(() => other.peerGone(node));
+    this.#announce(node);
   }
 
-  /** @internal */
-  soon(run: () => void): void {
-    this.#timers.soon(run);
+  /** Notifies the others that a node has started or closed. A successor may already have its address. */
+  #announce(node: Endpoint): void {
+    const { isClosed } = node;
+    for (const other of this.#nodes.values()) {
+      this.#timers.soon(() => {
+        if (isClosed) other.peerClosed(node);
+        if (other.peers.get(node.id) === node.address) other.connect(node.id);
+      });
+    }
   }
 
-  /** @internal Schedules a frame for delivery. Returns false if a fault drops it. */
-  transmit(link: Link, target: MemoryTransport, payload: Uint8Array): boolean {
+  connectSoon(node: Endpoint, id: NodeId): void {
+    this.#timers.soon(() => node.connect(id));
+  }
+
+  hangUp(node: Endpoint, id: NodeId): void {
+    node.state.delete(id);
+  }
+
+  queuedBytes(node: Endpoint, to: NodeId): number {
+    return node.state.get(to)?.queuedBytes ?? 0;
+  }
+
+  transmit(from: Endpoint, target: Endpoint, payload: Uint8Array): boolean {
+    const link = from.state.get(target.id) ?? {
+      from,
+      queue: [],
+      head: 0,
+      queuedBytes: 0,
+      fault: this.fault(from.id, target.id),
+    };
+    from.state.set(target.id, link);
     const fault = link.fault;
     if (fault.blocked === true) return false;
     if (fault.dropRate !== undefined && this.#random.next() < fault.dropRate) return false;
@@ -188,76 +214,89 @@ export class MemoryNetwork {
         link.head = 0;
       }
       link.queuedBytes -= frame.payload.length;
-      if (link.fault.blocked === true) link.from.countDropped();
+      if (link.fault.blocked === true) link.from.counts.framesDropped++;
       else frame.target.deliver(link.from.id, frame.payload);
     }
   }
 }
 
-class MemoryTransport implements Transport {
+/** What a `MemoryTransport` needs from its network. The network keeps a `State` with each transport. */
+export interface MemoryLinks<State> {
+  /** Queue limit of each directed link. */
+  readonly maxQueuedBytes: number;
+  readonly maxFrameBytes: number;
+  /** Makes a node reachable, and schedules connections with its peers. @throws KvError UNAVAILABLE */
+  register(node: MemoryTransport<State>): void;
+  /** Removes a node. Frames in flight to it are lost. */
+  unregister(node: MemoryTransport<State>, powerLost: boolean): void;
+  transportAt(id: NodeId, address: string): MemoryTransport<State> | undefined;
+  connectSoon(node: MemoryTransport<State>, id: NodeId): void;
+  /** Returns false if a connection attempt goes unanswered. Default: true. */
+  canConnect?(from: NodeId, to: NodeId): boolean;
+  /** Returns false if the target does not accept the connection. Default: true. */
+  handshake?(node: MemoryTransport<State>, target: MemoryTransport<State>): boolean;
+  /** Called when a node has removed a peer. */
+  hangUp(node: MemoryTransport<State>, id: NodeId): void;
+  queuedBytes(node: MemoryTransport<State>, to: NodeId): number;
+  /** Schedules a frame for delivery. Returns false if a fault drops it immediately. */
+  transmit(from: MemoryTransport<State>, target: MemoryTransport<State>, payload: Uint8Array): boolean;
+}
+
+/** The transport of one node incarnation. The members beyond `Transport` are for its network. */
+export class MemoryTransport<State> implements Transport {
   readonly id: NodeId;
   readonly address: string;
-  readonly links = new Map<NodeId, Link>();
-  readonly #network: MemoryNetwork;
-  readonly #peers = new Map<NodeId, string>();
-  /** The transport of each connected peer. */
-  readonly #connected = new Map<NodeId, MemoryTransport>();
-  #events: TransportEvents | undefined;
-  #closed = false;
-  #framesSent = 0;
-  #framesReceived = 0;
-  #framesDropped = 0;
-  #bytesSent = 0;
-  #bytesReceived = 0;
+  readonly state: State;
+  /** The address of each peer. */
+  readonly peers = new Map<NodeId, string>();
+  readonly counts = { framesSent: 0, framesReceived: 0, framesDropped: 0, bytesSent: 0, bytesReceived: 0 };
+  events: TransportEvents | undefined;
+  isClosed = false;
+  readonly #network: MemoryLinks<State>;
+  readonly #connected = new Map<NodeId, MemoryTransport<State>>();
 
-  constructor(network: MemoryNetwork, id: NodeId, address: string) {
+  constructor(network: MemoryLinks<State>, id: NodeId, address: string, state: State) {
     this.#network = network;
     this.id = id;
     this.address = address;
+    this.state = state;
   }
 
   async start(events: TransportEvents): Promise<string> {
-    if (this.#closed) throw new KvError('CLOSED', 'the transport is closed');
-    if (this.#events !== undefined) throw new KvError('INTERNAL', 'the transport was started before');
+    if (this.isClosed) throw new KvError('CLOSED', 'the transport is closed');
+    if (this.events !== undefined) throw new KvError('INTERNAL', 'the transport was started before');
     this.#network.register(this);
-    this.#events = events;
+    this.events = events;
     return this.address;
   }
 
   setPeer(id: NodeId, address: string): void {
-    if (this.#closed || id === this.id || this.#peers.get(id) === address) return;
-    this.#disconnect(id, 'its address changed');
-    this.#peers.set(id, address);
-    this.#network.soon(() => this.#connect(id));
+    if (this.isClosed || id === this.id || this.peers.get(id) === address) return;
+    this.disconnect(id, 'its address changed');
+    this.peers.set(id, address);
+    this.#network.connectSoon(this, id);
   }
 
   removePeer(id: NodeId): void {
-    this.#peers.delete(id);
-    this.links.delete(id);
-    this.#disconnect(id, 'it was removed');
+    this.peers.delete(id);
+    this.disconnect(id, 'it was removed');
+    this.#network.hangUp(this, id);
   }
 
   send(to: NodeId, parts: readonly Uint8Array[]): boolean {
     const target = this.#connected.get(to);
     let length = 0;
     for (const part of parts) length += part.length;
-    const queued = this.links.get(to)?.queuedBytes ?? 0;
+    const queued = this.#network.queuedBytes(this, to);
     const full = queued > 0 && queued + length > this.#network.maxQueuedBytes;
-    if (this.#closed || target === undefined || full || length > this.#network.maxFrameBytes) {
-      this.#framesDropped++;
+    if (this.isClosed || target === undefined || full || length > this.#network.maxFrameBytes) {
+      this.counts.framesDropped++;
       return false;
     }
-    let link = this.links.get(to);
-    if (link === undefined) {
-      link = new Link(this);
-      link.fault = this.#network.fault(this.id, to);
-      this.links.set(to, link);
-    }
-    const payload = joinParts(parts, length);
-    if (this.#network.transmit(link, target, payload)) {
-      this.#framesSent++;
-      this.#bytesSent += length;
-    } else this.#framesDropped++;
+    if (this.#network.transmit(this, target, joinParts(parts, length))) {
+      this.counts.framesSent++;
+      this.counts.bytesSent += length;
+    } else this.counts.framesDropped++;
     return true;
   }
 
@@ -267,69 +306,50 @@ class MemoryTransport implements Transport {
 
   stats(): TransportStats {
     let queuedBytes = 0;
-    for (const link of this.links.values()) queuedBytes += link.queuedBytes;
-    return {
-      framesSent: this.#framesSent,
-      framesReceived: this.#framesReceived,
-      framesDropped: this.#framesDropped,
-      bytesSent: this.#bytesSent,
-      bytesReceived: this.#bytesReceived,
-      queuedBytes,
-    };
+    for (const id of this.peers.keys()) queuedBytes += this.#network.queuedBytes(this, id);
+    return { ...this.counts, queuedBytes };
   }
 
   async close(): Promise<void> {
-    if (this.#closed) return;
-    this.#closed = true;
-    this.links.clear();
+    this.end(false);
+  }
+
+  end(powerLost: boolean): void {
+    if (this.isClosed) return;
+    this.isClosed = true;
     this.#connected.clear();
-    if (this.#events !== undefined) this.#network.unregister(this);
+    this.#network.unregister(this, powerLost);
   }
 
-  /** @internal */
   deliver(from: NodeId, payload: Uint8Array): void {
-    if (this.#closed) return;
-    this.#framesReceived++;
-    this.#bytesReceived += payload.length;
-    this.#events?.frame({ from, payload });
+    if (this.isClosed) return;
+    this.counts.framesReceived++;
+    this.counts.bytesReceived += payload.length;
+    this.events?.frame({ from, payload });
   }
 
-  /** @internal */
-  countDropped(): void {
-    this.#framesDropped++;
-  }
-
-  /** @internal */
-  connectAll(): void {
-    for (const id of this.#peers.keys()) this.#connect(id);
-  }
-
-  /** @internal */
-  peerAppeared(node: MemoryTransport): void {
-    if (this.#peers.get(node.id) === node.address) this.#connect(node.id);
-  }
-
-  /** @internal */
-  peerGone(node: MemoryTransport): void {
-    if (this.#connected.get(node.id) === node) this.#disconnect(node.id, 'it closed');
-    // The peer may already have restarted at the same address.
-    if (this.#peers.get(node.id) === node.address) this.#connect(node.id);
-  }
-
-  #connect(id: NodeId): void {
-    const address = this.#peers.get(id);
-    if (this.#closed || this.#events === undefined || address === undefined || this.#connected.has(id))
-      return;
-    const target = this.#network.nodeAt(address);
-    if (target === undefined || target.id !== id) {
-      this.#events.unreachable?.(id);
-      return;
+  /** Connects to a peer if it is reachable. The network retries when that may have changed. */
+  connect(id: NodeId): void {
+    const address = this.peers.get(id);
+    if (this.isClosed || this.events === undefined || address === undefined) return;
+    const target = this.#network.transportAt(id, address);
+    if (this.#connected.get(id) !== target) this.disconnect(id, 'it was started anew');
+    if (this.#connected.has(id) || this.#network.canConnect?.(this.id, id) === false) return;
+    if (target === undefined) this.events.unreachable?.(id);
+    else if (this.#network.handshake?.(this, target) !== false) {
+      this.#connected.set(id, target);
+      this.events.connected?.(id);
     }
-    this.#connected.set(id, target);
-    this.#events.connected?.(id);
   }
 
-  #disconnect(id: NodeId, reason: string): void {
-    if (this.#connected.delete(id)) this.#events?.disconnected?.(id, reason);
+  /** Drops the connection to this incarnation of a peer. Returns false if there was none. */
+  peerClosed(peer: MemoryTransport<State>): boolean {
+    if (this.#connected.get(peer.id) !== peer) return false;
+    this.disconnect(peer.id, 'it closed');
+    return true;
+  }
+
+  disconnect(id: NodeId, reason: string): void {
+    if (this.#connected.delete(id)) this.events?.disconnected?.(id, reason);
   }
 }

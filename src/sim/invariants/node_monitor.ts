@@ -6,6 +6,8 @@
  * - Every applied entry is reported to `CommittedLog` once, in order.
  * - Inspecting an unchanged node costs only a few comparisons.
  */
+
+import { DEFAULT_LIMIT_BYTES } from '../../../transports/memory.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { TOTAL_QUEUE_FACTOR } from '../../node/calls/reads/watches.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
@@ -14,7 +16,6 @@ import type { NodeId } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import { SOFT_QUEUE_BYTES } from '../../storage/log/writer/log_writer.ts';
 import { encodeState } from '../../wire/state_codec.ts';
-import { MAX_QUEUED_BYTES } from '../machines/peer_network.ts';
 import type { AppliedState } from './applied_state.ts';
 import type { CommittedLog } from './committed_log.ts';
 import type { Elections } from './elections.ts';
@@ -233,7 +234,7 @@ export class NodeMonitor {
         {
           name: 'frames to other nodes',
           bytes: replication.transport.stats().queuedBytes,
-          maxBytes: MAX_QUEUED_BYTES * Math.max(1, replication.raft.status().configuration.members.length),
+          maxBytes: DEFAULT_LIMIT_BYTES * Math.max(1, replication.raft.status().configuration.members.length),
         },
         {
           name: 'events for slow watchers',
