@@ -25,7 +25,7 @@ import {
   writeSettingsAck,
   writeWindowUpdate,
 } from '../src/api/http2/frames.ts';
-import { HeaderDecoder } from '../src/api/http2/hpack/decoder.ts';
+import { HeaderDecoder } from '../src/api/http2/hpack.ts';
 import { PendingMap } from '../src/foundation/pending_map.ts';
 
 const WINDOW_BYTES = 16 * 1024 * 1024;

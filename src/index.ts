@@ -1,8 +1,7 @@
 /** Kvorum's public API. */
 
 export type { ReaderHandle } from './api/threads/mailbox.ts';
-export type { Reader, ReaderPutOptions, ReaderSnapshot } from './api/threads/reader.ts';
-export type { ReaderScanOptions } from './api/threads/reader_scan.ts';
+export type { Reader, ReaderPutOptions, ReaderScanOptions, ReaderSnapshot } from './api/threads/reader.ts';
 export type { ReaderFunction, ReaderThread } from './api/threads/reader_thread.ts';
 export { jsonCodec, stringCodec } from './client/codecs.ts';
 export type { ConnectOptions, NatsConnectOptions } from './client/connect.ts';

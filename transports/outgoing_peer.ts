@@ -11,12 +11,10 @@
  *   delay.
  * - No attempt starts after `close`.
  */
-
 import { splitPeerAddress } from '../src/foundation/address.ts';
 import { KvError } from '../src/foundation/errors.ts';
-import type { TimerHandle } from '../src/foundation/ports.ts';
+import type { Random, TimerHandle } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
-import { Backoff } from './backoff.ts';
 import { type PeerIdentity, type PeerSocket, stripPlainScheme } from './connector.ts';
 import {
   CLOSED_BY_PEER,
@@ -25,7 +23,7 @@ import {
   RENEWAL_TIMED_OUT,
 } from './peer_connection.ts';
 import { decodeWelcome, encodeHello, encodeRefusal } from './peer_handshake.ts';
-import { PeerTraffic } from './peer_traffic.ts';
+import { PeerTraffic } from './transport.ts';
 
 export interface OutgoingPeerSettings extends PeerConnectionSettings {
   readonly id: NodeId;
@@ -47,7 +45,7 @@ export interface OutgoingPeerSettings extends PeerConnectionSettings {
   readonly plainAlternativeTo: (endpoint: string) => string | undefined;
 }
 
-export interface OutgoingPeerEvents {
+interface OutgoingPeerEvents {
   connected(endpoint: string): void;
   /** An established connection was lost. */
   disconnected(reason: string): void;
@@ -416,5 +414,33 @@ export class OutgoingPeer {
       previous.close('a better way was found');
     }
     this.#activate(attempt);
+  }
+}
+
+/**
+ * Exponential backoff with jitter. Each delay is random in [d/2, d), and d doubles up to a maximum. The
+ * jitter keeps nodes that lost the same peer from retrying in lockstep.
+ */
+export class Backoff {
+  readonly #firstMs: number;
+  readonly #maxMs: number;
+  readonly #random: Random;
+  #failures = 0;
+
+  constructor(firstMs: number, maxMs: number, random: Random) {
+    this.#firstMs = firstMs;
+    this.#maxMs = maxMs;
+    this.#random = random;
+  }
+
+  /** Records a failure and returns the delay before the next attempt. */
+  nextMs(): number {
+    const fullMs = Math.min(this.#maxMs, this.#firstMs * 2 ** Math.min(this.#failures, 30));
+    this.#failures++;
+    return (fullMs / 2) * (1 + this.#random.next());
+  }
+
+  reset(): void {
+    this.#failures = 0;
   }
 }

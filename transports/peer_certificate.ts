@@ -14,7 +14,7 @@ import { type CertificateNames, namesOf } from '../src/security/certificates/nam
 import { OID } from '../src/security/certificates/object_ids.ts';
 import type { PeerClaim } from './connector.ts';
 import type { Refusal } from './peer_handshake.ts';
-import { FIRST_PROBE_ID } from './probe.ts';
+import { FIRST_PROBE_ID } from './peer_handshake.ts';
 
 export interface PeerCertificateRules {
   /** The cluster name that a certificate's `kvorum://` URI must have, if there is one. */

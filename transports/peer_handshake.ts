@@ -18,6 +18,9 @@ import { type ErrorCode, errorCodeOf, errorNumber, KvError } from '../src/founda
 import type { NodeId } from '../src/raft/types.ts';
 import { ByteReader, ByteWriter } from '../src/wire/bytes/varint.ts';
 
+/** IDs from this value up are never assigned to members, so the probed node sees an unknown peer. */
+export const FIRST_PROBE_ID = 2 ** 52;
+
 export const PEER_PROTOCOL_VERSION = 1;
 /** Maximum frame size before the handshake completes. */
 export const MAX_HANDSHAKE_BYTES = 512;

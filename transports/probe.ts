@@ -2,15 +2,14 @@
  * Checks that a member is reachable at its advertised address by performing only a handshake. A node probes
  * before it joins, because it would wait for the log forever if it could not connect to the leader.
  */
+
 import { KvError } from '../src/foundation/errors.ts';
 import type { Ports } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import type { PeerConnector } from './connector.ts';
 import { OutgoingPeer } from './outgoing_peer.ts';
-import { resolveStreamOptions } from './stream_options.ts';
-
-/** IDs from this value up are never assigned to members, so the probed node sees an unknown peer. */
-export const FIRST_PROBE_ID = 2 ** 52;
+import { FIRST_PROBE_ID } from './peer_handshake.ts';
+import { resolveStreamOptions } from './stream_transport.ts';
 
 export interface ProbeOptions {
   readonly clusterId: string;

@@ -8,12 +8,12 @@
  * - Oversized frames are rejected before memory is allocated for them.
  */
 import type { ErrorCode } from '../src/foundation/errors.ts';
+import { exponentialBounds, Histogram } from '../src/foundation/observability/metrics/instruments.ts';
 import type { NodeId } from '../src/raft/types.ts';
-import type { PeerTraffic } from './peer_traffic.ts';
 
 export const RECEIVE_PROGRESS_MS = 50;
 
-export interface PeerFrame {
+interface PeerFrame {
   readonly from: NodeId;
   /** The sender's parts, concatenated. The receiver owns the buffer. */
   readonly payload: Uint8Array;
@@ -111,4 +111,18 @@ export function joinParts(parts: readonly Uint8Array[], sizeBytes: number): Uint
     at += part.length;
   }
   return payload;
+}
+
+/** Buckets from 0.1 ms to 3.3 s, the same as in etcd. */
+const ROUND_TRIP_BOUNDS = exponentialBounds(0.0001, 2, 16);
+
+/** Traffic metrics for one peer, counted since the peer was added. */
+export class PeerTraffic {
+  /** `sentBytes` and `receivedBytes` count only frame payloads. */
+  sentBytes = 0;
+  receivedBytes = 0;
+  /** Frames not sent because there was no connection, the queue was full or the frame was too large. */
+  failures = 0;
+  /** Time from a ping to its pong. */
+  readonly roundTripSeconds = new Histogram(ROUND_TRIP_BOUNDS);
 }

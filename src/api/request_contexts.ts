@@ -1,5 +1,5 @@
 /**
- * Extracts request ids and trace contexts from HTTP headers, gRPC metadata and NATS headers.
+ * Extracts request ids, trace contexts and tokens from HTTP headers, gRPC metadata and NATS headers.
  *
  * Invariant: an id contains only characters that are safe in logs, headers and terminals.
  */
@@ -57,4 +57,15 @@ function clientRequestId(header: HeaderGetter): string | undefined {
 function traceOf(header: HeaderGetter): RequestContext['trace'] {
   const parent = header(TRACEPARENT);
   return parent === undefined ? undefined : sampledContext(parent, header(TRACESTATE));
+}
+
+const BEARER = /^bearer +/i;
+
+/**
+ * Extracts the token from an authorization header: either `Bearer TOKEN`, or the bare token that etcd clients
+ * send.
+ */
+export function parseBearerToken(header: string): string {
+  // Tokens never contain spaces.
+  return header.includes(' ') ? header.trim().replace(BEARER, '') : header;
 }

@@ -5,11 +5,11 @@
  * Every HTTP version starts with three capital letters, which as a length would be over four million, far
  * more than any HELLO.
  *
- * Connections that send nothing are limited in number and time out (pending_connections.ts).
+ * Connections that send nothing are limited in number and time out (connection_limits.ts).
  */
 import type { ByteStream, Listen } from '../foundation/streams/byte_stream.ts';
 import { listenTcp, peek } from '../foundation/streams/net_streams.ts';
-import { PendingConnections, type PendingOptions } from './pending_connections.ts';
+import { PendingConnections, type PendingOptions } from './connection_limits.ts';
 
 const HEAD_BYTES = 4;
 const FIRST_LETTER = 0x41;

@@ -7,7 +7,7 @@
 import { isError } from '../foundation/errors.ts';
 import { ClockBounds, type ClockSetting } from './history/events/clock_bounds.ts';
 import { EventHistory } from './history/events/event_history.ts';
-import type { Violation } from './history/events/observations.ts';
+import type { OperationRecord, Violation } from './history/events/observations.ts';
 import { checkCompactions } from './history/guarantees/compaction_check.ts';
 import { checkContention } from './history/guarantees/contention_check.ts';
 import {
@@ -25,10 +25,10 @@ import { checkRevisions } from './history/guarantees/revision_check.ts';
 import { checkSessions } from './history/guarantees/session_check.ts';
 import { checkWatches } from './history/guarantees/watch_check.ts';
 import { checkHistory } from './history/linearizability.ts';
-import { registerEvents } from './load/history_export.ts';
-import type { Recorder } from './load/recorder.ts';
+import type { HistoryEvent } from './history/model/history.ts';
+import type { JournalLine, Recorder } from './load/recorder.ts';
 
-export interface JudgeOptions {
+interface JudgeOptions {
   /** Open watches must have received all events up to this revision. 0 disables the check. */
   readonly mustReach: number;
   readonly nodes: readonly (string | number)[];
@@ -105,4 +105,58 @@ function checkLinearizability({ journal }: Recorder, maxSteps: number | undefine
   if (result.verdict === 'linearizable') return [];
   const details = { operations: result.operations, steps: result.steps };
   return [{ check: 'linearizability', message: `the register keys are ${result.verdict}`, details }];
+}
+
+type RegisterOp = Pick<HistoryEvent, 'f' | 'key' | 'value'>;
+
+/**
+ * Exports a run's single-key calls as a JSON Lines history for the linearizability checker (`kvorum
+ * check-history --model kv`).
+ *
+ * It covers only keys under r/ (see call_generator.ts), which receive only single-key calls, and omits reads
+ * that are not linearizable. Lines are in chronological order.
+ *
+ * Returns the history events of all register calls.
+ */
+function registerEvents(journal: readonly JournalLine[]): HistoryEvent[] {
+  const events: HistoryEvent[] = [];
+  for (const { operation, ends } of journal) {
+    const shape = toRegisterOp(operation);
+    if (shape === undefined) continue;
+    const { client: process, outcome } = operation;
+    if (!ends) events.push({ process, type: 'invoke', time: operation.invokedMs, ...shape });
+    else if (outcome === 'ok') events.push(okEvent(operation, shape));
+    else events.push({ process, type: outcome, time: operation.settledMs, f: shape.f, key: shape.key });
+  }
+  return events;
+}
+
+function toRegisterOp(operation: OperationRecord): RegisterOp | undefined {
+  const [step] = operation.steps;
+  if (step === undefined || !('key' in step) || !step.key.startsWith('r/')) return undefined;
+  const { key } = step;
+  switch (operation.kind) {
+    case 'get':
+      return operation.level === 'linearizable' && operation.atRevision === 0 ? { f: 'get', key } : undefined;
+    case 'put':
+      return step.type === 'put' ? { f: 'put', key, value: step.value } : undefined;
+    case 'delete':
+      return { f: 'delete', key };
+    case 'txn': {
+      const [compare] = operation.compares;
+      if (step.type !== 'put' || compare === undefined) return undefined;
+      return { f: 'cas', key, value: ['value' in compare ? compare.value : null, step.value] };
+    }
+    default:
+      return undefined;
+  }
+}
+
+function okEvent(operation: OperationRecord, { f, key, value }: RegisterOp): HistoryEvent {
+  const { client: process, settledMs: time } = operation;
+  const base = { process, type: 'ok', time, f, key } as const;
+  if (f === 'cas') return { ...base, value, succeeded: operation.succeeded };
+  const [result] = operation.results;
+  if (f === 'get') return { ...base, value: result?.type === 'get' ? (result.entry?.value ?? null) : null };
+  return f === 'put' ? { ...base, value } : base;
 }

@@ -7,28 +7,27 @@
  * - Violations are returned in the result and never thrown.
  * - A run leaves no state behind in the process.
  */
-
 import { asError, isError } from '../foundation/errors.ts';
 import type { ConfigInput } from '../foundation/settings/config.ts';
 import { SimulationError } from './core/scheduler.ts';
 import { SeededRandom } from './core/seeded_random.ts';
 import { SIM_EPOCH_MS } from './core/sim_process.ts';
 import type { TraceEvent } from './core/trace.ts';
-import { BROKER_KINDS } from './faults/broker_faults.ts';
-import { Disturbances } from './faults/disturbances.ts';
 import { drawFaultPlan } from './faults/draw_fault_plan.ts';
 import type { FaultKind, FaultPlan } from './faults/fault_plan.ts';
 import { Hazards } from './faults/hazards.ts';
+import { BROKER_KINDS } from './faults/network_faults.ts';
 import type { Violation } from './history/events/observations.ts';
+import type { Disturbance } from './history/guarantees/lease_check.ts';
 import { InvariantViolated } from './invariants/checks.ts';
-import { compareHashes } from './invariants/cluster_hash.ts';
+import { compareHashes } from './invariants/equal_state.ts';
 import { judge } from './judge.ts';
-import type { LoadPart } from './load/model_call_generator.ts';
+import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
 import { Workload } from './load/workload.ts';
+import type { BrokerLimits } from './machines/message_broker.ts';
 import { mergeSettings } from './machines/sim_config.ts';
-import { drawBroker, drawConfig, drawNodes, drawPace, drawParts } from './run_config.ts';
 import { World } from './world.ts';
 
 export interface RunOptions {
@@ -117,7 +116,7 @@ const FAULTS_PER_LONG_RUN = 20;
 /** Virtual time budget per call, allowing for idle periods and slow calls. */
 const BUDGET_PER_CALL_MS = 240;
 /**
- * Virtual time budget for healing, recovery and convergence after the workload. liveness.ts enforces tighter
+ * Virtual time budget for healing, recovery and convergence after the workload. hazards.ts enforces tighter
  * bounds.
  */
 const RECOVERY_BUDGET_MS = 600_000;
@@ -295,6 +294,143 @@ class Run {
       stats,
       trace,
       recorder,
+    };
+  }
+}
+
+const KIB = 1024;
+const MIB = 1024 * KIB;
+
+/** Fraction of runs with idle periods. */
+const LONG_RUN_CHANCE = 0.3;
+/** Fraction of runs with only plain calls. */
+const PLAIN_RUN_CHANCE = 0.25;
+
+/** Fraction of runs whose nodes communicate through a message broker. */
+const BROKER_RUN_CHANCE = 0.15;
+
+/** Overrides the default probability that a non-plain run exercises a feature. */
+const PART_CHANCES: { readonly [part in LoadPart]?: number } = { rights: 0.35, locks: 0.35, quotas: 0.35 };
+
+/** Usually picks one of the common values, otherwise a rare one. */
+function pickWeighted<T>(random: SeededRandom, common: readonly T[], rare: readonly T[]): T {
+  return random.chance(0.75) ? random.pick(common) : random.pick(rare);
+}
+
+/** Draws the initial cluster size for a run that does not specify one. */
+function drawNodes(random: SeededRandom): number {
+  return random.pick([3, 3, 3, 3, 3, 3, 5, 5, 4, 2, 1]);
+}
+
+/**
+ * Draws the busy and idle virtual time per call. Most runs are dense. Some span minutes, so that slow effects
+ * can occur.
+ */
+export function drawPace(random: SeededRandom): { readonly busyMs: number; readonly lullMs: number } {
+  const busyMs = random.pick([3, 5, 8]);
+  return { busyMs, lullMs: random.chance(LONG_RUN_CHANCE) ? random.pick([40, 80, 120]) : 0 };
+}
+
+/** Draws the features that the workload exercises in addition to plain calls. Some runs get none. */
+function drawParts(random: SeededRandom): LoadPart[] {
+  if (random.chance(PLAIN_RUN_CHANCE)) return [];
+  return LOAD_PARTS.filter((part) => random.chance(PART_CHANCES[part] ?? 0.6));
+}
+
+/**
+ * Draws the limits of the run's message broker. Returns undefined if the run uses no broker.
+ * @param wanted Forces the broker on or off. If undefined, the seed decides.
+ */
+function drawBroker(random: SeededRandom, wanted: boolean | undefined): BrokerLimits | undefined {
+  if (!(random.chance(BROKER_RUN_CHANCE) ? wanted !== false : wanted === true)) return undefined;
+  return {
+    // Small limits force large frames to be split.
+    maxPayloadBytes: pickWeighted(random, [MIB, 16 * KIB], [2 * KIB]),
+    // More than healthy nodes have in flight, but low enough for a paused node to reach.
+    maxPendingBytes: pickWeighted(random, [8 * MIB], [2 * MIB]),
+  };
+}
+
+/** Occasionally draws a limit that a few large writes can reach. Otherwise keeps the default. */
+function drawUncommitted(random: SeededRandom): { maxUncommittedBytes?: number } {
+  return random.chance(0.15) ? { maxUncommittedBytes: random.pick([64 * KIB, 128 * KIB, 256 * KIB]) } : {};
+}
+
+function drawConfig(random: SeededRandom): ConfigInput {
+  return {
+    storage: {
+      segmentSizeBytes: pickWeighted(random, [128 * KIB], [64 * KIB, 512 * KIB]),
+      preallocateBytes: pickWeighted(random, [16 * KIB], [4 * KIB, 64 * KIB]),
+      blockSizeBytes: pickWeighted(random, [KIB, 4 * KIB], [2 * KIB]),
+      blockCacheBytes: pickWeighted(random, [MIB], [0, 32 * KIB]),
+      compression: pickWeighted(random, ['none'], ['lz4']),
+      logRetainBytes: pickWeighted(random, [32 * KIB], [0, MIB]),
+      maxFrozenMemtables: pickWeighted(random, [2, 3], [1]),
+    },
+    raft: {
+      maxAppendBytes: pickWeighted(random, [64 * KIB], [4 * KIB, MIB]),
+      maxInflightBytes: pickWeighted(random, [MIB], [64 * KIB]),
+      snapshotChunkBytes: pickWeighted(random, [16 * KIB], [4 * KIB, 256 * KIB]),
+      ...drawUncommitted(random.fork('uncommitted')),
+    },
+    // The low limits force the eviction of idle sessions.
+    limits: { maxSessions: pickWeighted(random, [10_000], [16, 24]), sessionIdleMs: 1_000 },
+    // Mostly short, so that compaction overtakes reads and watchers.
+    node: { historyRevisions: pickWeighted(random, [100, 500], [20, 2_000, 0]) },
+  };
+}
+
+const POLL_MS = 50;
+/**
+ * The recovery time allowed after a fault, for restarts and elections. A slower recovery shows up in the
+ * leader polling.
+ */
+const FAULT_GRACE_MS = 2_000;
+const LEADER_CHANGE_GRACE_MS = 1_000;
+
+/**
+ * Records the intervals in which timing guarantees do not apply: during and shortly after faults, around
+ * leader changes, and while the leader repairs corruption.
+ *
+ * Invariants:
+ * - Polling does not change the simulated cluster.
+ * - Intervals use the history recorder's clock, in milliseconds.
+ */
+class Disturbances {
+  readonly list: Disturbance[] = [];
+  readonly #world: World;
+  readonly #nowMs: () => number;
+  #leader = '';
+
+  constructor(world: World, nowMs: () => number) {
+    this.#world = world;
+    this.#nowMs = nowMs;
+  }
+
+  /** Records the plan's fault intervals, with plan time starting now, and begins polling the leader. */
+  start(plan: FaultPlan): void {
+    const beginMs = this.#nowMs();
+    for (const { atMs, durationMs } of plan.steps) {
+      this.list.push({ fromMs: beginMs + atMs, toMs: beginMs + atMs + durationMs + FAULT_GRACE_MS });
+    }
+    this.#world.ports.timers.every(POLL_MS, () => this.#pollLeader());
+  }
+
+  #pollLeader(): void {
+    const node = this.#world.leader();
+    const leader = node === undefined ? '' : `${node.id} ${node.node?.parts.replication.raft.term}`;
+    const isRepairing = node?.node?.parts.replication.health.state === 'CORRUPT';
+    if (leader !== '' && leader === this.#leader && !isRepairing) return;
+    this.#leader = leader;
+    const nowMs = this.#nowMs();
+    this.list.push({ fromMs: nowMs - LEADER_CHANGE_GRACE_MS, toMs: nowMs + LEADER_CHANGE_GRACE_MS });
+  }
+
+  /** Starts a disturbed interval. Returns a function that ends it. */
+  begin(): () => void {
+    const fromMs = this.#nowMs();
+    return () => {
+      this.list.push({ fromMs, toMs: this.#nowMs() + FAULT_GRACE_MS });
     };
   }
 }

@@ -1,7 +1,7 @@
 /** Tests per-address connection counts: release on close, and which addresses share a count. */
 import { EventEmitter } from 'node:events';
 import * as assert from 'uvu/assert';
-import { ConnectionCounts } from '../../src/api/connection_counts.ts';
+import { ConnectionCounts } from '../../src/api/connection_limits.ts';
 import type { ByteStream } from '../../src/foundation/streams/byte_stream.ts';
 import { addressLimitKey } from '../../src/service/limits/address_limit_key.ts';
 import { test } from '../suite.ts';

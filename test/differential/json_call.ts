@@ -3,8 +3,7 @@
  * field.
  */
 import { request } from 'node:http';
-import { parseExactJson } from '../../src/api/grpc/gateway/exact_json.ts';
-import { GATEWAY_PATHS } from '../../src/api/grpc/gateway/paths.ts';
+import { GATEWAY_PATHS, parseExactJson } from '../../src/api/grpc/gateway.ts';
 import type { Method } from '../../src/api/grpc/method.ts';
 import { fromJson, toJson } from '../../src/api/grpc/protobuf/json.ts';
 import type { GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts';

@@ -4,12 +4,12 @@
  */
 import { connect, type Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
-import { GATEWAY_PATHS } from '../../src/api/grpc/gateway/paths.ts';
+import { GATEWAY_PATHS } from '../../src/api/grpc/gateway.ts';
 import type { Method } from '../../src/api/grpc/method.ts';
 import { fromJson } from '../../src/api/grpc/protobuf/json.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
-import { OPCODE_BY_CALL } from '../../src/api/nats/call_names.ts';
-import { ROUTE_BY_CALL } from '../../src/api/nats/json_routes.ts';
+import { OPCODE_BY_CALL } from '../../src/api/nats/call.ts';
+import { ROUTE_BY_CALL } from '../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../src/api/rest/routes.ts';
 import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
 import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';

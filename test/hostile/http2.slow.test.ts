@@ -5,7 +5,7 @@
  */
 import { gzipSync } from 'node:zlib';
 import { type Code, goNameOf } from '../../src/api/grpc/status.ts';
-import { HeaderDecoder } from '../../src/api/http2/hpack/decoder.ts';
+import { HeaderDecoder } from '../../src/api/http2/hpack.ts';
 import { literalBlock, RawClient, rawFrame, rawPreface } from '../api/grpc/h2_server.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

@@ -3,7 +3,7 @@
  */
 import { connect as connectPlain } from 'node:net';
 import { connect } from 'node:tls';
-import { FIRST_PROBE_ID } from '../../transports/probe.ts';
+import { FIRST_PROBE_ID } from '../../transports/peer_handshake.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

@@ -6,8 +6,8 @@ import { DEFAULT_BUMP_REVISION } from '../../src/node/offline/raised_revision.ts
 import { recoverDirectory } from '../../src/node/offline/recover.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';
 import { SIM_EPOCH_MS } from '../../src/sim/core/sim_process.ts';
-import { copyDirectory } from '../../src/sim/faults/disk_loss.ts';
-import { drawSettings } from '../../src/sim/faults/new_settings.ts';
+import { copyDirectory } from '../../src/sim/faults/disk_damage.ts';
+import { drawSettings } from '../../src/sim/faults/draw_fault_plan.ts';
 import { saveSnapshot } from '../../src/storage/snapshot/save_snapshot.ts';
 import { type Answer, Client } from './client.ts';
 import { type State, Violation } from './ledger.ts';

@@ -11,7 +11,7 @@ import type { Identity } from '../../src/node/directory/identity.ts';
 import { joinedConfiguration } from '../../src/node/directory/joining.ts';
 import type { Member } from '../../src/raft/types.ts';
 import type { SimProcess } from '../../src/sim/core/sim_process.ts';
-import { emptyDirectory } from '../../src/sim/faults/disk_loss.ts';
+import { emptyDirectory } from '../../src/sim/faults/disk_damage.ts';
 import { type SimConfig, simConfig } from '../../src/sim/machines/sim_config.ts';
 import { SimNode } from '../../src/sim/machines/sim_node.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

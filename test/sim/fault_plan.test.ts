@@ -3,7 +3,6 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { BROKER_KINDS } from '../../src/sim/faults/broker_faults.ts';
 import { drawFaultPlan } from '../../src/sim/faults/draw_fault_plan.ts';
 import {
   describeStep,
@@ -14,6 +13,7 @@ import {
   parseFaultPlan,
   withoutSteps,
 } from '../../src/sim/faults/fault_plan.ts';
+import { BROKER_KINDS } from '../../src/sim/faults/network_faults.ts';
 import { test } from '../suite.ts';
 
 const randomPlan = (seed: number, nodes = 3, kinds?: readonly FaultKind[], broker = false) =>

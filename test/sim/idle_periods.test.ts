@@ -5,8 +5,8 @@
 
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { IdlePeriods } from '../../src/sim/load/idle_periods.ts';
-import { drawPace } from '../../src/sim/run_config.ts';
+import { IdlePeriods } from '../../src/sim/load/workload.ts';
+import { drawPace } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
 
 const OPS = 200;

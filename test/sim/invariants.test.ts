@@ -3,17 +3,16 @@
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { Message } from '../../src/raft/types.ts';
-import { AppliedState } from '../../src/sim/invariants/applied_state.ts';
+import { checkQueues } from '../../src/sim/invariants/checks.ts';
 import { CommittedLog } from '../../src/sim/invariants/committed_log.ts';
 import { describeDamages, findDamage } from '../../src/sim/invariants/directory_check.ts';
 import { Elections } from '../../src/sim/invariants/elections.ts';
-import { compareStates } from '../../src/sim/invariants/full_state.ts';
-import { MonotonicityCheck } from '../../src/sim/invariants/monotonicity_check.ts';
-import { checkQueues } from '../../src/sim/invariants/queue_bounds.ts';
-import { parseFrameClaim } from '../../src/sim/invariants/raft_frames.ts';
+import { AppliedState, compareStates } from '../../src/sim/invariants/equal_state.ts';
 import {
   checkAcknowledgedRetained,
   checkCommit,
+  MonotonicityCheck,
+  parseFrameClaim,
   recordAcknowledgement,
 } from '../../src/sim/invariants/raft_rules.ts';
 import type { Report } from '../../src/sim/invariants/violation.ts';

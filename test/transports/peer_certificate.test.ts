@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { CertificateOptions } from '../../src/security/certificates/authority.ts';
 import type { PeerClaim } from '../../transports/connector.ts';
 import { checkPeerCertificate, type PeerCertificateRules } from '../../transports/peer_certificate.ts';
-import { FIRST_PROBE_ID } from '../../transports/probe.ts';
+import { FIRST_PROBE_ID } from '../../transports/peer_handshake.ts';
 import { testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
 

@@ -2,7 +2,7 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
-import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_options.ts';
+import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_transport.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { TcpConnector, type TcpConnectorOptions } from '../../transports/tcp.ts';
 import { testPorts } from '../virtual_time.ts';

@@ -17,7 +17,7 @@ import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
 import { callerOf } from '../../service/caller.ts';
 import type { Service } from '../../service/service.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
-import { ConnectionCounts } from '../connection_counts.ts';
+import { ConnectionCounts, RejectionLog } from '../connection_limits.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
 import { beginExchange } from '../http/http2.ts';
 import { withOriginGuard } from '../http/web_guard.ts';
@@ -25,16 +25,14 @@ import { Http2Connection, type Http2Limits } from '../http2/connection.ts';
 import { findHeader } from '../http2/request_head.ts';
 import type { NodeLifecycle } from '../probes/node_lifecycle.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
-import { RejectionLog } from '../rejection_log.ts';
 import { RequestBudget } from '../request_budget.ts';
 import { RequestIds } from '../request_contexts.ts';
 import { ResponseBudget } from '../response_budget.ts';
-import { RunningCalls } from './call_host.ts';
-import { gateway } from './gateway/gateway.ts';
-import { beginCall, isGrpc } from './grpc_call.ts';
+import { gateway } from './gateway.ts';
+import { beginCall, isGrpc, RunningCalls } from './grpc_call.ts';
 import { GrpcCounts } from './grpc_counts.ts';
 import type { CallContext } from './method.ts';
-import { admitCaller } from './services/context/caller_identity.ts';
+import { admitCaller } from './services/etcd_context.ts';
 import { etcdMethods } from './services/methods.ts';
 
 /** A connection that sends nothing for this long is closed. */

@@ -5,19 +5,93 @@
  * exception fails the call, never the connection. Nothing is written after the client cancels.
  */
 
+import { gunzipSync } from 'node:zlib';
+import type { Caller } from '../../service/caller.ts';
+import type { RequestContext } from '../../service/request_context.ts';
+import type { ResponseMemory } from '../../service/service.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
-import { Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
-import { type CallHost, GrpcContext } from './call_host.ts';
+import { LazySignal } from '../lazy_signal.ts';
+import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
+import { requestContextOf } from '../request_contexts.ts';
 import { etcdError, toGrpcError } from './etcd_errors.ts';
 import type { CountedMethod, GrpcCounts } from './grpc_counts.ts';
 import { LargeResponse, sendLargeMessage } from './large_response.ts';
-import { bytesOf, type Message, MessageAssembler } from './message_assembler.ts';
-import type { Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from './method.ts';
+import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from './method.ts';
 import type { GenericMessage } from './protobuf/message_type.ts';
 import { WireReader } from './protobuf/wire_reader.ts';
-import { CODE, type Code, errorTrailers, GrpcError } from './status.ts';
+import { CODE, type Code, errorTrailers, GrpcError, timeoutMsOf } from './status.ts';
+
+const MAX_TIMEOUT_MS = 24 * 3_600_000;
+
+interface CallHost {
+  /** The methods and their metrics. */
+  readonly counts: GrpcCounts;
+  readonly maxMessageBytes: number;
+  readonly maxValues: number;
+  readonly budget: RequestBudget;
+  /** Calls whose handlers are still running, even if the client has disconnected. */
+  readonly running: RunningCalls;
+  /** The local address that the client connected to. */
+  readonly reachedAt?: string | undefined;
+  readonly caller?: Caller | undefined;
+  /** The memory budget for large responses. */
+  readonly room?: ResponseMemory | undefined;
+  /** Rejects if the caller may not send a large request. */
+  admit(context: CallContext): Promise<void>;
+  /** Logs an internal error. */
+  onError(error: unknown, requestId?: string): void;
+}
+
+/** Limits concurrent handlers. A handler counts until it ends, even after a reset or disconnect. */
+export class RunningCalls {
+  readonly #limit: number;
+  #count = 0;
+
+  constructor(limit: number) {
+    this.#limit = limit;
+  }
+
+  get count(): number {
+    return this.#count;
+  }
+
+  begin(): boolean {
+    if (this.#count >= this.#limit) return false;
+    this.#count++;
+    return true;
+  }
+
+  end(): void {
+    this.#count--;
+  }
+}
+
+class GrpcContext extends LazySignal implements CallContext {
+  readonly timeoutMs: number | undefined;
+  readonly reachedAt: string | undefined;
+  readonly caller: Caller | undefined;
+  readonly room: ResponseMemory | undefined;
+  readonly request: RequestContext | undefined;
+  readonly #head: RequestHead;
+
+  /** @throws GrpcError */
+  constructor(head: RequestHead, { reachedAt, caller, room }: CallHost) {
+    super();
+    this.#head = head;
+    this.reachedAt = reachedAt;
+    this.caller = caller;
+    this.room = room;
+    this.request = requestContextOf((name) => findHeader(head.fields, name));
+    const timeout = findHeader(head.fields, 'grpc-timeout');
+    this.timeoutMs = timeout === undefined ? undefined : Math.min(timeoutMsOf(timeout), MAX_TIMEOUT_MS);
+  }
+
+  metadata(name: string): string | undefined {
+    return findHeader(this.#head.fields, name);
+  }
+}
 
 const ACCEPTED_ENCODINGS = ['grpc-accept-encoding', 'identity,gzip'];
 
@@ -408,5 +482,141 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     const handler = this.#handler;
     this.#handler = undefined;
     handler?.onClose();
+  }
+}
+
+const PREFIX_BYTES = 5;
+
+/** A message that is large when decompressed, which therefore waits until its sender is admitted. */
+interface Compressed {
+  readonly length: number;
+  /** @throws GrpcError */
+  inflate(): Buffer;
+}
+type Message = Buffer | Compressed;
+
+const bytesOf = (message: Message): Buffer => ('inflate' in message ? message.inflate() : message);
+
+/**
+ * Reassembles gRPC messages from a byte stream.
+ *
+ *     message := compressed:u8 length:u32be bytes
+ *
+ * Invariants:
+ * - The size limit applies both before and after decompression.
+ * - Memory is allocated as bytes arrive, not from the declared length.
+ * - Incomplete messages are charged to a budget that all connections share.
+ */
+export class MessageAssembler {
+  readonly #maxBytes: number;
+  readonly #buffered: Reservation;
+  readonly #gzip: boolean;
+  #parts: Buffer[] = [];
+
+  /** @param gzip whether the client declared gzip as the encoding of compressed messages */
+  constructor(maxBytes: number, budget: RequestBudget, gzip: boolean) {
+    this.#maxBytes = maxBytes;
+    this.#buffered = new Reservation(budget);
+    this.#gzip = gzip;
+  }
+
+  /** The size of the incomplete message so far. */
+  get bufferedBytes(): number {
+    return this.#buffered.sizeBytes;
+  }
+
+  /**
+   * Adds bytes and calls `onMessage` for each complete message, which may be a view of `bytes`.
+   * @throws GrpcError
+   */
+  push(bytes: Buffer, onMessage: (message: Message) => void): void {
+    if (bytes.length === 0) return;
+    if (this.bufferedBytes === 0) {
+      const rest = this.#emitComplete(bytes, onMessage);
+      if (rest.length > 0) this.#buffer(rest);
+      return;
+    }
+    this.#buffer(bytes);
+    if (this.bufferedBytes < PREFIX_BYTES) return;
+    const first = this.#parts[0]!;
+    if (first.length < PREFIX_BYTES) this.#join();
+    if (this.bufferedBytes < PREFIX_BYTES + this.#lengthOf(this.#parts[0]!)) return;
+    const all = this.#join();
+    this.release();
+    const rest = this.#emitComplete(all, onMessage);
+    if (rest.length > 0) this.#buffer(rest);
+  }
+
+  /** Discards the buffered bytes and returns them to the budget. */
+  release(): void {
+    this.#buffered.release();
+    this.#parts = [];
+  }
+
+  /** Emits the complete messages at the start of `bytes` and returns the remainder. */
+  #emitComplete(bytes: Buffer, onMessage: (message: Message) => void): Buffer {
+    let at = 0;
+    while (bytes.length - at >= PREFIX_BYTES) {
+      const rest = at === 0 ? bytes : bytes.subarray(at);
+      const length = this.#lengthOf(rest);
+      if (rest.length < PREFIX_BYTES + length) break;
+      at += PREFIX_BYTES + length;
+      const message = rest.subarray(PREFIX_BYTES, PREFIX_BYTES + length);
+      onMessage(rest[0] === 0 ? message : this.#decompress(message));
+    }
+    return at === 0 ? bytes : bytes.subarray(at);
+  }
+
+  #lengthOf(prefix: Buffer): number {
+    if (prefix[0]! > 1) throw new GrpcError(CODE.INTERNAL, 'grpc: malformed message prefix');
+    const length = prefix.readUInt32BE(1);
+    if (length > this.#maxBytes) {
+      throw new GrpcError(
+        CODE.RESOURCE_EXHAUSTED,
+        `grpc: received message larger than max (${length} vs. ${this.#maxBytes})`,
+      );
+    }
+    return length;
+  }
+
+  #buffer(bytes: Buffer): void {
+    if (!this.#buffered.resize(this.bufferedBytes + bytes.length)) {
+      throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many requests are being received');
+    }
+    // Copy, so that a small part does not retain the whole received chunk.
+    this.#parts.push(Buffer.from(bytes));
+  }
+
+  #join(): Buffer {
+    const all = this.#parts.length === 1 ? this.#parts[0]! : Buffer.concat(this.#parts);
+    this.#parts = [all];
+    return all;
+  }
+
+  #decompress(message: Buffer): Message {
+    if (!this.#gzip) {
+      throw new GrpcError(CODE.INTERNAL, 'grpc: compressed flag set with identity or empty encoding');
+    }
+    const inflate = (): Buffer => {
+      const inflated = gunzip(message, this.#maxBytes);
+      if (inflated !== undefined) return inflated;
+      const text = `grpc: received message after decompression larger than max (${this.#maxBytes})`;
+      throw new GrpcError(CODE.RESOURCE_EXHAUSTED, text);
+    };
+    if (this.#maxBytes <= SMALL_REQUEST_BYTES) return inflate();
+    const { length } = message;
+    return (
+      (length > SMALL_REQUEST_BYTES ? undefined : gunzip(message, SMALL_REQUEST_BYTES)) ?? { length, inflate }
+    );
+  }
+}
+
+/** Returns undefined if the result would exceed `maxBytes`. */
+function gunzip(message: Buffer, maxBytes: number): Buffer | undefined {
+  try {
+    return gunzipSync(message, { maxOutputLength: Math.max(1, maxBytes) });
+  } catch (error) {
+    if (error instanceof RangeError) return undefined;
+    throw new GrpcError(CODE.INTERNAL, 'grpc: failed to decompress the received message');
   }
 }

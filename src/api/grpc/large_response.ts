@@ -14,7 +14,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { BackpressureGate } from '../backpressure_gate.ts';
 import type { HttpBodyStream } from '../http/exchange.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
-import { REASON } from '../http2/http2_error.ts';
+import { REASON } from '../http2/frames.ts';
 import type { Http2Stream } from '../http2/stream.ts';
 import { toJson } from './protobuf/json.ts';
 import { type AnyMessageType, asGeneric } from './protobuf/message_type.ts';

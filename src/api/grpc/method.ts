@@ -1,6 +1,6 @@
 /**
  * Transport-independent definitions of gRPC services. The same methods serve gRPC (grpc_call.ts) and the JSON
- * gateway (gateway/).
+ * gateway (gateway.ts).
  */
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Caller } from '../../service/caller.ts';
@@ -26,7 +26,7 @@ export interface CallContext {
   /** Returns the first value of a metadata field, or undefined if it is absent. `name` must be lower case. */
   metadata(name: string): string | undefined;
   /**
-   * Set if the client's token was verified before the method started (services/context/caller_identity.ts).
+   * Set if the client's token was verified before the method started (services/etcd_context.ts).
    */
   asker?: IdentityGetter | undefined;
   /** The client's timeout. Undefined means no deadline. */

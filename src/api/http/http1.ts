@@ -8,10 +8,12 @@ import {
 } from 'node:http';
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
+import type { Ports, Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { TurnShare } from '../../foundation/turn_share.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
-import { BodyCollector } from './body_collector.ts';
+import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import {
   type Http1,
   type Http1Options,
@@ -22,10 +24,7 @@ import {
   STREAM_HEADERS,
   splitUrl,
 } from './exchange.ts';
-import { Http1Output } from './http1_output.ts';
-import { PipelinedRequests } from './pipelined_requests.ts';
-import { ResponseBatcher } from './response_batcher.ts';
-import { HEAD_TOO_LARGE, PIPELINE_FULL, PROBLEM_TYPE } from './size_limits.ts';
+import { BodyCollector, HEAD_TOO_LARGE, PIPELINE_FULL, PROBLEM_TYPE } from './request_limits.ts';
 
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
@@ -231,5 +230,161 @@ class Http1Server implements Http1 {
         response.on('close', () => this.#shutdownCallbacks.delete(run));
       },
     };
+  }
+}
+
+const CHUNK_BYTES = 256 * 1024;
+const MAX_BATCHED_BYTES = 8 * 1024;
+
+/**
+ * The output of one HTTP/1.1 connection. It charges unread bytes to the response budget, and sends large
+ * bodies in chunks to detect whether the client is reading.
+ *
+ * Invariants: chunks are sent in order. Closing the connection immediately releases the unsent remainder.
+ */
+class Http1Output {
+  readonly memory: ConnectionBudget;
+  readonly #socket: Socket;
+  readonly #batcher: ResponseBatcher;
+  /** Body bytes not yet written to the socket. */
+  #waitingBytes = 0;
+
+  constructor(socket: Socket, budget: ResponseBudget, batcher: ResponseBatcher) {
+    this.#socket = socket;
+    this.#batcher = batcher;
+    this.memory = budget.connect(socket.remoteAddress, () => socket.destroy());
+    socket.on('drain', () => {
+      this.memory.recordProgress();
+      this.reportBacklog();
+    });
+    socket.on('close', () => this.memory.close());
+  }
+
+  /** False under backpressure: deferrable writes should wait. */
+  get hasRoom(): boolean {
+    return this.memory.mayAddTo(this.#unreadBytes);
+  }
+
+  /** Reports the unread output to the budget. Call it after every write. */
+  reportBacklog(): void {
+    this.memory.setOutput(this.#unreadBytes);
+  }
+
+  get #unreadBytes(): number {
+    return this.#waitingBytes + this.#socket.writableLength;
+  }
+
+  /** Sends the body and ends a response whose headers are set. */
+  sendBody(response: ServerResponse, body: string | Buffer): void {
+    this.memory.writtenBytes += body.length;
+    if (body.length <= MAX_BATCHED_BYTES) {
+      this.#batcher.end(response, body, () => this.reportBacklog());
+      return;
+    }
+    if (typeof body === 'string' || body.length <= CHUNK_BYTES) response.end(body);
+    else this.#sendChunks(response, body);
+    this.reportBacklog();
+  }
+
+  #sendChunks(response: ServerResponse, body: Buffer): void {
+    let left = body;
+    this.#waitingBytes += left.length;
+    const proceed = (): void => {
+      while (left.length > 0) {
+        const chunk = left.subarray(0, CHUNK_BYTES);
+        left = left.subarray(chunk.length);
+        this.#waitingBytes -= chunk.length;
+        if (left.length === 0) response.end(chunk);
+        else if (!response.write(chunk)) break;
+      }
+      this.reportBacklog();
+    };
+    response.on('drain', proceed);
+    response.on('close', () => {
+      this.#waitingBytes -= left.length;
+      left = body.subarray(0, 0);
+    });
+    proceed();
+  }
+}
+
+interface QueuedResponse {
+  readonly response: ServerResponse;
+  readonly body: string;
+  readonly encoding: 'utf8' | 'latin1';
+  readonly onSent: () => void;
+}
+
+/**
+ * Batches the small responses of one event loop turn and sends them together at its end.
+ *
+ * A response sent on its own has to wake the sleeping client, which costs more than the write. Batching
+ * doubles a node's request throughput.
+ */
+class ResponseBatcher {
+  readonly #timers: Timers;
+  #queue: QueuedResponse[] = [];
+
+  constructor(timers: Timers) {
+    this.#timers = timers;
+  }
+
+  /**
+   * Queues the body of a response whose headers are set. It is sent as a string, which Node joins with the
+   * headers into one write.
+   */
+  end(response: ServerResponse, body: string | Buffer, onSent: () => void): void {
+    if (this.#queue.length === 0) this.#timers.afterIo(() => this.#flush());
+    const isText = typeof body === 'string';
+    this.#queue.push({
+      response,
+      body: isText ? body : body.latin1Slice(),
+      encoding: isText ? 'utf8' : 'latin1',
+      onSent,
+    });
+  }
+
+  #flush(): void {
+    const waiting = this.#queue;
+    this.#queue = [];
+    for (const { response, body, encoding, onSent } of waiting) {
+      response.end(body, encoding);
+      onSent();
+    }
+  }
+}
+
+const MAX_WAITING = 4_096;
+const STARTS_PER_TURN = 256;
+
+/**
+ * The requests of one HTTP/1.1 connection that wait behind an earlier response. Node neither bounds them nor
+ * tells them that their connection has closed, and it would start thousands in one turn of the event loop.
+ *
+ * Invariant: requests start in the order of their arrival.
+ */
+class PipelinedRequests {
+  readonly #turns: TurnShare;
+  readonly #waiting = new Set<ServerResponse>();
+  #closed = false;
+
+  constructor(socket: Socket, ports: Ports) {
+    this.#turns = new TurnShare(ports, STARTS_PER_TURN);
+    socket.on('close', () => {
+      this.#closed = true;
+      for (const response of this.#waiting) void this.#turns.run(() => response.emit('close'));
+    });
+  }
+
+  /** Returns false if too many wait. */
+  add(response: ServerResponse): boolean {
+    if (this.#waiting.size >= MAX_WAITING) return false;
+    this.#waiting.add(response);
+    response.on('socket', () => this.#waiting.delete(response));
+    return true;
+  }
+
+  start(run: () => void): void {
+    void this.#turns.run(() => this.#closed || run());
   }
 }

@@ -1,13 +1,12 @@
 /** Serves the gateway's non-gRPC requests over HTTP/2. */
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { ResponseMemory } from '../../service/service.ts';
-import { REASON } from '../http2/http2_error.ts';
+import { REASON } from '../http2/frames.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { REQUEST_ID, type RequestIds } from '../request_contexts.ts';
-import { BodyCollector, type BodyLimits } from './body_collector.ts';
 import { type HttpHandler, type HttpResponse, NO_CONTENT, STREAM_HEADERS, splitUrl } from './exchange.ts';
-import { PROBLEM_TYPE } from './size_limits.ts';
+import { BodyCollector, type BodyLimits, PROBLEM_TYPE } from './request_limits.ts';
 
 export interface Http2GatewayOptions extends BodyLimits {
   readonly handler: HttpHandler;

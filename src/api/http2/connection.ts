@@ -14,6 +14,10 @@
  * - Requests start in stream id order.
  * - A stream error resets only that stream. Any other error closes the connection with GOAWAY and a reason.
  * - The output of one event loop turn is sent in one write.
+ * - Every header block is decoded, even for a rejected stream, to keep the HPACK state in sync.
+ * - Flow control windows are replenished as data arrives. Receivers bound their own buffering.
+ * - Frames on a stream that the server has reset are ignored, because the client may not have seen the reset
+ *   yet.
  */
 
 import { PendingMap } from '../../foundation/pending_map.ts';
@@ -23,12 +27,35 @@ import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import { CLOSING } from '../reconnect_queue.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
-import { FrameReader, PREFACE, writeGoAway, writePing, writeReset } from './frames.ts';
-import { Http2Error, REASON } from './http2_error.ts';
-import { type FrameHost, IncomingFrames } from './incoming_frames.ts';
-import type { RequestHead } from './request_head.ts';
-import { Sender } from './sender.ts';
-import type { Http2Stream, StreamReceiver } from './stream.ts';
+import {
+  DEFAULT_WINDOW,
+  FLAG,
+  FRAME,
+  FrameReader,
+  Http2Error,
+  MAX_FRAME_BYTES,
+  MAX_WINDOW,
+  PREFACE,
+  REASON,
+  readU32,
+  SETTING,
+  writeGoAway,
+  writePing,
+  writeReset,
+  writeSettings,
+  writeSettingsAck,
+  writeWindowUpdate,
+} from './frames.ts';
+import { HeaderDecoder, type HeaderList } from './hpack.ts';
+import {
+  areTrailers,
+  exceedsFieldLimit,
+  findHeader,
+  MAX_HEAD_BYTES,
+  parseRequestHead,
+  type RequestHead,
+} from './request_head.ts';
+import { Http2Stream, Sender, type StreamHost, type StreamReceiver } from './stream.ts';
 
 export interface Http2Limits {
   readonly maxStreams: number;
@@ -76,17 +103,34 @@ const GOAWAY_GRACE_MS = 1_000;
 const MAX_STREAM_ID = 2 ** 31 - 1;
 const PING_BYTES = Buffer.from('kvorum?!', 'latin1');
 
-export class Http2Connection implements FrameHost {
+const HEADER_TABLE_BYTES = 4_096;
+/** A header block of `MAX_HEAD_BYTES` fits in this many frames of the smallest size limit. */
+const MAX_CONTINUATIONS = 16;
+const STREAM_WINDOW = 1024 * 1024;
+const CONNECTION_WINDOW = 16 * 1024 * 1024;
+const MAX_SETTINGS = 64;
+const SETTINGS_COST = 20;
+const EMPTY_DATA_COST = 20;
+const RAPID_RESET_MS = 50;
+
+/** A header block that awaits CONTINUATION frames. */
+interface PartialHeaderBlock {
+  readonly streamId: number;
+  readonly end: boolean;
+  readonly parts: Buffer[];
+  bytes: number;
+}
+
+export class Http2Connection implements StreamHost {
   readonly options: Http2Options;
   readonly sender: Sender;
   readonly streams = new PendingMap<number, Http2Stream>();
   /** The highest stream id that the client has opened. */
-  lastStreamId = 0;
+  #lastStreamId = 0;
   /** True while the connection is draining and rejects new streams. */
-  draining = false;
+  #draining = false;
   readonly #socket: ByteStream;
   readonly #frames = new FrameReader();
-  readonly #incoming: IncomingFrames;
   readonly #resetLimiter: TokenBucket;
   readonly #idleFrameLimiter: TokenBucket;
   readonly #now: () => number;
@@ -103,6 +147,19 @@ export class Http2Connection implements FrameHost {
   #destroyed = false;
   #lastReceivedMs: number;
   #pinged = false;
+  /** True once the client's first SETTINGS frame has arrived. */
+  #hasSettings = false;
+  readonly #decoder = new HeaderDecoder({
+    maxTableBytes: HEADER_TABLE_BYTES,
+    maxListBytes: MAX_HEAD_BYTES,
+  });
+  #block: PartialHeaderBlock | undefined;
+  #window = CONNECTION_WINDOW;
+  /**
+   * The highest stream id that the server has reset. Frames for closed streams up to this id may have crossed
+   * the reset in transit.
+   */
+  #resetUpTo = 0;
 
   constructor(socket: ByteStream, options: Http2Options) {
     const { clock } = options.ports;
@@ -123,8 +180,7 @@ export class Http2Connection implements FrameHost {
       1_000,
       this.#lastReceivedMs,
     );
-    this.#incoming = new IncomingFrames(this);
-    this.#incoming.begin();
+    this.#writePreface();
     this.#scheduleFlush();
   }
 
@@ -135,18 +191,6 @@ export class Http2Connection implements FrameHost {
   get hasRoom(): boolean {
     const { queuedBytes } = this.sender;
     return queuedBytes < this.maxQueuedBytes && this.options.responseBudget.mayAddTo(queuedBytes);
-  }
-
-  get maxStreams(): number {
-    return this.options.limits.maxStreams;
-  }
-
-  request(stream: Http2Stream, head: RequestHead, end: boolean): StreamReceiver | undefined {
-    return this.options.request(stream, head, end);
-  }
-
-  nowMs(): number {
-    return this.#now();
   }
 
   /** Processes bytes from the socket, starting with the connection preface. */
@@ -190,7 +234,7 @@ export class Http2Connection implements FrameHost {
     const silentMs = nowMs - this.#lastReceivedMs;
     // Refresh the backlog, because a TLS socket flushes small writes later without emitting an event.
     this.options.responseBudget.setOutput(this.sender.queuedBytes);
-    if (!this.#incoming.hasSettings) {
+    if (!this.#hasSettings) {
       if (silentMs >= handshakeTimeoutMs) this.destroy('no settings in time');
       return;
     }
@@ -213,7 +257,7 @@ export class Http2Connection implements FrameHost {
 
   /** Like `goAway`, but still accepts streams already in transit, so the client need not retry them. */
   announceGoAway(reason: string): void {
-    if (this.#destroyed || this.draining) return;
+    if (this.#destroyed || this.#draining) return;
     writeGoAway(this.sender.out, MAX_STREAM_ID, REASON.NO_ERROR, reason);
     this.#flush();
     const timer = this.options.ports.timers.after(GOAWAY_GRACE_MS, () => this.goAway(reason));
@@ -222,9 +266,9 @@ export class Http2Connection implements FrameHost {
 
   /** Rejects new streams and closes the connection once the open ones complete. */
   goAway(reason = CLOSING): void {
-    if (this.#destroyed || this.draining) return;
-    this.draining = true;
-    writeGoAway(this.sender.out, this.lastStreamId, REASON.NO_ERROR, reason);
+    if (this.#destroyed || this.#draining) return;
+    this.#draining = true;
+    writeGoAway(this.sender.out, this.#lastStreamId, REASON.NO_ERROR, reason);
     for (const stream of [...this.streams.values()]) stream.receiver?.goingAway();
     this.#flush();
   }
@@ -244,18 +288,14 @@ export class Http2Connection implements FrameHost {
 
   finished(stream: Http2Stream, resetLocally: boolean): void {
     this.streams.delete(stream.id);
-    if (resetLocally) this.#incoming.recordLocalReset(stream.id);
-  }
-
-  onLimitHit(message: string): void {
-    this.options.onLimitHit(message);
+    if (resetLocally) this.#recordLocalReset(stream.id);
   }
 
   /**
    * Charges the client for a rapid reset, or for a reset that it provoked.
    * @throws Http2Error ENHANCE_YOUR_CALM
    */
-  chargeReset(): void {
+  #chargeReset(): void {
     this.#charge(this.#resetLimiter, 1, 'too many streams were reset');
   }
 
@@ -263,7 +303,7 @@ export class Http2Connection implements FrameHost {
    * Charges the client for a frame that advances no request.
    * @throws Http2Error ENHANCE_YOUR_CALM
    */
-  chargeIdle(cost: number): void {
+  #chargeIdle(cost: number): void {
     const { responseFrames } = this.sender;
     this.#idleFrameLimiter.add(TOKENS_PER_RESPONSE_FRAME * (responseFrames - this.#creditedFrames));
     this.#creditedFrames = responseFrames;
@@ -274,7 +314,7 @@ export class Http2Connection implements FrameHost {
     bucket.tokens -= cost;
     // Read the clock only when the tokens run out.
     if (bucket.tokens >= 0 || bucket.waitMs(0, this.#now()) === 0) return;
-    this.onLimitHit(flood);
+    this.options.onLimitHit(flood);
     throw new Http2Error(REASON.ENHANCE_YOUR_CALM, flood);
   }
 
@@ -325,14 +365,14 @@ export class Http2Connection implements FrameHost {
 
   #handleFrame(): void {
     try {
-      this.#incoming.handle(this.#frames);
+      this.#dispatch(this.#frames);
     } catch (error) {
       if (!(error instanceof Http2Error) || error.streamId === 0) throw error;
-      this.chargeReset();
+      this.#chargeReset();
       const stream = this.streams.get(error.streamId);
       if (stream === undefined) {
         writeReset(this.sender.out, error.streamId, error.reason);
-        this.#incoming.recordLocalReset(error.streamId);
+        this.#recordLocalReset(error.streamId);
       } else {
         stream.fail(error.reason);
       }
@@ -363,7 +403,7 @@ export class Http2Connection implements FrameHost {
       this.sender.flush();
       responseBudget.setOutput(this.sender.queuedBytes);
     }
-    if (this.draining && this.streams.size === 0) this.#end(CLOSING, false);
+    if (this.#draining && this.streams.size === 0) this.#end(CLOSING, false);
   }
 
   /** Handles a connection error: sends GOAWAY, aborts all streams and closes. */
@@ -371,7 +411,7 @@ export class Http2Connection implements FrameHost {
     if (this.#destroyed) return;
     const { reason, message } =
       error instanceof Http2Error ? error : new Http2Error(REASON.INTERNAL_ERROR, 'internal error');
-    writeGoAway(this.sender.out, this.lastStreamId, reason, message);
+    writeGoAway(this.sender.out, this.#lastStreamId, reason, message);
     this.sender.flush();
     this.#abortStreams();
     this.#end(message, true);
@@ -399,4 +439,316 @@ export class Http2Connection implements FrameHost {
     for (const stream of [...this.streams.values()]) stream.abort();
     this.streams.clear();
   }
+
+  /** Writes the server's connection preface. */
+  #writePreface(): void {
+    const { sender } = this;
+    writeSettings(sender.out, [
+      [SETTING.MAX_CONCURRENT_STREAMS, this.options.limits.maxStreams],
+      [SETTING.INITIAL_WINDOW_SIZE, STREAM_WINDOW],
+      [SETTING.MAX_HEADER_LIST_SIZE, MAX_HEAD_BYTES],
+    ]);
+    writeWindowUpdate(sender.out, 0, CONNECTION_WINDOW - DEFAULT_WINDOW);
+  }
+
+  #recordLocalReset(streamId: number): void {
+    if (streamId > this.#resetUpTo) this.#resetUpTo = streamId;
+  }
+
+  /**
+   * Handles a frame of the client (RFC 9113, section 6).
+   * @throws Http2Error
+   */
+  #dispatch(frame: FrameReader): void {
+    const { type } = frame;
+    if (this.#block !== undefined && type !== FRAME.CONTINUATION) {
+      throw protocolError('a header block that is not finished');
+    }
+    if (!this.#hasSettings && type !== FRAME.SETTINGS) throw protocolError('settings must come first');
+    switch (type) {
+      case FRAME.DATA:
+        return this.#data(frame);
+      case FRAME.HEADERS:
+        return this.#headers(frame);
+      case FRAME.PRIORITY:
+        return this.#priority(frame);
+      case FRAME.RST_STREAM:
+        return this.#reset(frame);
+      case FRAME.SETTINGS:
+        return this.#settings(frame);
+      case FRAME.PUSH_PROMISE:
+        throw protocolError('clients push nothing');
+      case FRAME.PING:
+        return this.#ping(frame);
+      case FRAME.GOAWAY:
+        return this.#goAway(frame);
+      case FRAME.WINDOW_UPDATE:
+        return this.#windowUpdate(frame);
+      case FRAME.CONTINUATION:
+        return this.#continuation(frame);
+      default:
+        // Unknown frame types must be ignored (section 5.5).
+        this.#chargeIdle(1);
+    }
+  }
+
+  #data(frame: FrameReader): void {
+    const { streamId, flags, payload } = frame;
+    if (streamId === 0) throw protocolError('DATA without a stream');
+    const length = payload.length;
+    this.#window -= length;
+    if (this.#window < 0) throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'more data than the window allows');
+    const end = (flags & FLAG.END_STREAM) !== 0;
+    const data = (flags & FLAG.PADDED) === 0 ? payload : withoutPadding(payload);
+    const stream = this.#streamFor(streamId, 'DATA');
+    if (this.#window < CONNECTION_WINDOW / 2) {
+      writeWindowUpdate(this.sender.out, 0, CONNECTION_WINDOW - this.#window);
+      this.#window = CONNECTION_WINDOW;
+    }
+    if (stream === undefined) return;
+    stream.receiveWindow -= length;
+    if (stream.receiveWindow < 0) {
+      throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'more data than the window allows', streamId);
+    }
+    stream.receivedBytes += data.length;
+    if (stream.contentLength >= 0 && hasLengthMismatch(stream, end)) {
+      throw new Http2Error(REASON.PROTOCOL_ERROR, 'data are not as long as was said', streamId);
+    }
+    if (end) stream.remoteEnd();
+    else if (data.length === 0) this.#chargeIdle(EMPTY_DATA_COST);
+    else if (stream.receiveWindow < STREAM_WINDOW / 2) {
+      writeWindowUpdate(this.sender.out, streamId, STREAM_WINDOW - stream.receiveWindow);
+      stream.receiveWindow = STREAM_WINDOW;
+    }
+    stream.receiver?.data(data, end);
+  }
+
+  #headers(frame: FrameReader): void {
+    const { streamId, flags } = frame;
+    if (streamId % 2 === 0) throw protocolError(`HEADERS on stream ${streamId}`);
+    let { payload } = frame;
+    if ((flags & FLAG.PADDED) !== 0) payload = withoutPadding(payload);
+    if ((flags & FLAG.PRIORITY) !== 0) {
+      if (payload.length < 5) throw protocolError('HEADERS that are cut off');
+      payload = payload.subarray(5);
+    }
+    const end = (flags & FLAG.END_STREAM) !== 0;
+    if ((flags & FLAG.END_HEADERS) !== 0) this.#onHeaderBlock(streamId, end, payload);
+    else this.#block = { streamId, end, parts: [payload], bytes: payload.length };
+  }
+
+  #continuation(frame: FrameReader): void {
+    const block = this.#block;
+    if (block === undefined || frame.streamId !== block.streamId)
+      throw protocolError('CONTINUATION of nothing');
+    block.parts.push(frame.payload);
+    block.bytes += frame.payload.length;
+    if (block.bytes > MAX_HEAD_BYTES || block.parts.length > MAX_CONTINUATIONS + 1) {
+      throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'headers are too long');
+    }
+    if ((frame.flags & FLAG.END_HEADERS) === 0) return;
+    this.#block = undefined;
+    this.#onHeaderBlock(block.streamId, block.end, Buffer.concat(block.parts));
+  }
+
+  #onHeaderBlock(streamId: number, end: boolean, block: Buffer): void {
+    const fields = this.#decoder.decode(block);
+    if (streamId <= this.#lastStreamId) {
+      this.#trailers(streamId, end, fields);
+      return;
+    }
+    this.#lastStreamId = streamId;
+    const { streams } = this;
+    const { maxStreams } = this.options.limits;
+    if (this.#draining || streams.size >= maxStreams) {
+      if (!this.#draining) {
+        this.options.onLimitHit(`all ${maxStreams} streams that a connection may have are in use`);
+        this.#chargeReset();
+      }
+      writeReset(this.sender.out, streamId, REASON.REFUSED_STREAM);
+      this.#recordLocalReset(streamId);
+      return;
+    }
+    if (fields === undefined || exceedsFieldLimit(fields)) {
+      throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'the header list is too long', streamId);
+    }
+    const head = parseRequestHead(fields);
+    if (head === undefined) throw new Http2Error(REASON.PROTOCOL_ERROR, 'malformed headers', streamId);
+    const stream = new Http2Stream(streamId, this, STREAM_WINDOW, this.#now());
+    stream.contentLength = contentLengthOf(fields, streamId);
+    if (end && stream.contentLength > 0) {
+      throw new Http2Error(REASON.PROTOCOL_ERROR, 'data are not as long as was said', streamId);
+    }
+    streams.set(streamId, stream);
+    if (end) stream.remoteEnd();
+    stream.receiver = this.options.request(stream, head, end);
+  }
+
+  #trailers(streamId: number, end: boolean, fields: HeaderList | undefined): void {
+    const stream = this.#streamFor(streamId, 'HEADERS');
+    if (stream === undefined) return;
+    if (!end || fields === undefined || !areTrailers(fields) || hasLengthMismatch(stream, true)) {
+      throw new Http2Error(REASON.PROTOCOL_ERROR, 'malformed trailers', streamId);
+    }
+    stream.remoteEnd();
+    stream.receiver?.data(Buffer.alloc(0), true);
+  }
+
+  /**
+   * Returns the stream that a frame belongs to, or undefined if the frame must be ignored.
+   * @throws Http2Error
+   */
+  #streamFor(streamId: number, what: string): Http2Stream | undefined {
+    const stream = this.streams.get(streamId);
+    if (stream === undefined) {
+      if (streamId % 2 === 0 || streamId > this.#lastStreamId) {
+        throw protocolError(`${what} on stream ${streamId}, which is not open`);
+      }
+      if (streamId > this.#resetUpTo) {
+        throw new Http2Error(REASON.STREAM_CLOSED, `${what} on stream ${streamId}, which has ended`);
+      }
+      this.#chargeIdle(1);
+      return undefined;
+    }
+    if (stream.remoteEnded) {
+      throw new Http2Error(REASON.STREAM_CLOSED, `${what} after the end of the request`, streamId);
+    }
+    return stream;
+  }
+
+  #priority({ streamId, payload }: FrameReader): void {
+    if (streamId === 0) throw protocolError('PRIORITY without a stream');
+    this.#chargeIdle(1);
+    if (payload.length !== 5) throw frameSizeError('PRIORITY', streamId);
+  }
+
+  #reset({ streamId, payload }: FrameReader): void {
+    if (payload.length !== 4) throw frameSizeError('RST_STREAM');
+    if (streamId === 0 || streamId > this.#lastStreamId) throw protocolError('RST_STREAM of no stream');
+    const stream = this.streams.get(streamId);
+    // Only an immediate cancel counts as a rapid reset. A reset after response data or after a wait is
+    // normal.
+    const isRapid =
+      stream !== undefined && !stream.hasSentData && this.#now() - stream.openedMs < RAPID_RESET_MS;
+    if (isRapid) this.#chargeReset();
+    else this.#chargeIdle(1);
+    stream?.abort();
+  }
+
+  #settings({ streamId, flags, payload }: FrameReader): void {
+    if (streamId !== 0) throw protocolError('SETTINGS of a stream');
+    if ((flags & FLAG.ACK) !== 0) {
+      if (payload.length !== 0) throw frameSizeError('SETTINGS');
+      if (!this.#hasSettings) throw protocolError('settings must come first');
+      this.#chargeIdle(1);
+      return;
+    }
+    if (payload.length % 6 !== 0 || payload.length > 6 * MAX_SETTINGS) throw frameSizeError('SETTINGS');
+    if (this.#hasSettings) this.#chargeIdle(SETTINGS_COST);
+    this.#hasSettings = true;
+    for (let at = 0; at < payload.length; at += 6) {
+      this.#setting(payload.readUInt16BE(at), readU32(payload, at + 2));
+    }
+    writeSettingsAck(this.sender.out);
+  }
+
+  #setting(id: number, value: number): void {
+    const { sender, streams } = this;
+    switch (id) {
+      case SETTING.HEADER_TABLE_SIZE:
+        sender.encoder.setTableSize(value);
+        return;
+      case SETTING.ENABLE_PUSH:
+        if (value > 1) throw protocolError(`ENABLE_PUSH ${value}`);
+        return;
+      case SETTING.INITIAL_WINDOW_SIZE: {
+        if (value > MAX_WINDOW) throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
+        const change = value - sender.initialStreamWindow;
+        sender.initialStreamWindow = value;
+        for (const stream of streams.values()) {
+          stream.sendWindow += change;
+          if (stream.sendWindow > MAX_WINDOW) {
+            throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
+          }
+        }
+        return;
+      }
+      case SETTING.MAX_FRAME_SIZE:
+        if (value < MAX_FRAME_BYTES || value > 2 ** 24 - 1) throw protocolError(`MAX_FRAME_SIZE ${value}`);
+        // Larger frames would only keep other streams waiting.
+        sender.maxFrameBytes = Math.min(value, 4 * MAX_FRAME_BYTES);
+        return;
+      default:
+      // Ignore the rest: MAX_CONCURRENT_STREAMS limits only pushed streams, MAX_HEADER_LIST_SIZE is advisory,
+      // and unknown settings must be ignored.
+    }
+  }
+
+  #ping({ streamId, flags, payload }: FrameReader): void {
+    if (streamId !== 0) throw protocolError('PING of a stream');
+    if (payload.length !== 8) throw frameSizeError('PING');
+    this.#chargeIdle(1);
+    if ((flags & FLAG.ACK) === 0) writePing(this.sender.out, FLAG.ACK, payload);
+  }
+
+  #goAway({ streamId, payload }: FrameReader): void {
+    if (streamId !== 0) throw protocolError('GOAWAY of a stream');
+    if (payload.length < 8) throw frameSizeError('GOAWAY');
+    // A client's GOAWAY affects only server-initiated streams, and there are none.
+    this.#chargeIdle(1);
+  }
+
+  #windowUpdate({ streamId, payload }: FrameReader): void {
+    if (payload.length !== 4) throw frameSizeError('WINDOW_UPDATE');
+    this.#chargeIdle(1);
+    const increment = readU32(payload, 0) & MAX_WINDOW;
+    const { sender, streams } = this;
+    if (streamId === 0) {
+      if (increment === 0) throw protocolError('a window that grows by 0');
+      sender.window += increment;
+      if (sender.window > MAX_WINDOW) {
+        throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
+      }
+      return;
+    }
+    const stream = streams.get(streamId);
+    if (stream === undefined) {
+      if (streamId % 2 === 0 || streamId > this.#lastStreamId)
+        throw protocolError('WINDOW_UPDATE of no stream');
+      return;
+    }
+    if (increment === 0) throw new Http2Error(REASON.PROTOCOL_ERROR, 'a window that grows by 0', streamId);
+    stream.sendWindow += increment;
+    if (stream.sendWindow > MAX_WINDOW) {
+      throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large', streamId);
+    }
+  }
+}
+
+function withoutPadding(payload: Buffer): Buffer {
+  const padding = payload[0];
+  if (padding === undefined || padding >= payload.length)
+    throw protocolError('more padding than there is payload');
+  return payload.subarray(1, payload.length - padding);
+}
+
+function contentLengthOf(fields: HeaderList, streamId: number): number {
+  const text = findHeader(fields, 'content-length');
+  if (text === undefined) return -1;
+  if (!/^\d{1,15}$/.test(text)) throw new Http2Error(REASON.PROTOCOL_ERROR, 'content-length', streamId);
+  return Number(text);
+}
+
+function hasLengthMismatch(stream: Http2Stream, end: boolean): boolean {
+  const { contentLength, receivedBytes } = stream;
+  if (contentLength < 0) return false;
+  return end ? receivedBytes !== contentLength : receivedBytes > contentLength;
+}
+
+function protocolError(what: string): Http2Error {
+  return new Http2Error(REASON.PROTOCOL_ERROR, what);
+}
+
+function frameSizeError(what: string, streamId = 0): Http2Error {
+  return new Http2Error(REASON.FRAME_SIZE_ERROR, `${what} of a wrong size`, streamId);
 }

@@ -8,7 +8,6 @@
  * Invariant: the reader buffers at most one incomplete frame, within the frame size limit.
  */
 import type { ByteOutput } from './byte_output.ts';
-import { Http2Error, REASON } from './http2_error.ts';
 
 export const FRAME_HEADER_BYTES = 9;
 export const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'latin1');
@@ -164,4 +163,40 @@ export function writeGoAway(out: ByteOutput, lastStreamId: number, reason: numbe
   out.u32(reason);
   out.latin1(text);
   endFrame(out, start);
+}
+
+/**
+ * HTTP/2 error codes and errors (RFC 9113, section 7). The errors never propagate out of http2/; callers only
+ * see closed streams.
+ */
+export const REASON = {
+  NO_ERROR: 0,
+  PROTOCOL_ERROR: 1,
+  INTERNAL_ERROR: 2,
+  FLOW_CONTROL_ERROR: 3,
+  SETTINGS_TIMEOUT: 4,
+  STREAM_CLOSED: 5,
+  FRAME_SIZE_ERROR: 6,
+  REFUSED_STREAM: 7,
+  CANCEL: 8,
+  COMPRESSION_ERROR: 9,
+  CONNECT_ERROR: 10,
+  ENHANCE_YOUR_CALM: 11,
+  INADEQUATE_SECURITY: 12,
+} as const;
+
+/**
+ * A protocol violation by the peer. A nonzero `streamId` resets only that stream. Otherwise the connection
+ * closes with GOAWAY.
+ */
+export class Http2Error extends Error {
+  override readonly name = 'Http2Error';
+  readonly reason: number;
+  readonly streamId: number;
+
+  constructor(reason: number, message: string, streamId = 0) {
+    super(message);
+    this.reason = reason;
+    this.streamId = streamId;
+  }
 }

@@ -4,7 +4,7 @@
  *
  * The value of `:authority` is not validated, because some etcd clients send one that is not a host.
  */
-import type { HeaderList } from './hpack/decoder.ts';
+import type { HeaderList } from './hpack.ts';
 
 export interface RequestHead {
   readonly method: string;

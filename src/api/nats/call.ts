@@ -1,20 +1,27 @@
-/** The types of a NATS call and its response, and the code that binary and JSON calls share. */
+/**
+ * One NATS call: its endpoint, authentication and response. Binary payloads use the client protocol
+ * (docs/formats/tcp_protocol.md), and json_calls.ts handles JSON.
+ */
 
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { BusMessage } from '../../foundation/nats/bus.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Limits } from '../../foundation/settings/config.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import { asKvError } from '../../wire/error_codec.ts';
 import { requireLogin, SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { callOptionsOf } from '../rest/sign_in.ts';
-import type { DoorStream, StreamOutput } from '../tcp/stream_output.ts';
-import type { Endpoint } from './endpoint.ts';
-import { type Headers, headerOf } from './replies/call_headers.ts';
-import { FrameOutput } from './replies/frame_output.ts';
-import type { MessageStreams } from './replies/message_streams.ts';
-import type { ResponseFormat } from './replies/response_format.ts';
-import type { ResponseOutput } from './replies/response_output.ts';
+import { handleRequest } from '../tcp/requests.ts';
+import type { DoorStream, StreamOutput } from '../tcp/streams.ts';
+import { streamOpenerFor } from '../tcp/streams.ts';
+import type { MessageStreams } from './message_streams.ts';
+import { FrameOutput } from './message_streams.ts';
+import type { ResponseOutput } from './responses.ts';
+import { BINARY_FORMAT, type Headers, headerOf, type ResponseFormat } from './responses.ts';
 
 export interface CallDependencies {
   readonly service: Service;
@@ -71,5 +78,108 @@ export function respondWithStream(
     new FrameOutput({ service, ports }, options, form, messages).run(open);
   } catch (error) {
     messages.end(error, form);
+  }
+}
+
+/**
+ * Handles a binary call. Resolves to undefined if the response is streamed.
+ * @throws KvError
+ */
+export async function handleBinaryCall(
+  parts: CallDependencies,
+  call: Call,
+): Promise<CallResponse | undefined> {
+  const { name } = call.endpoint;
+  const opcode = OPCODE_BY_CALL.get(name);
+  if (opcode === undefined)
+    throw new KvError('UNSUPPORTED', `${name} takes JSON only, with the header Content-Type`);
+  if (headerOf(call.message, 'idempotency-key') !== undefined)
+    throw new KvError('INVALID_ARGUMENT', 'an Idempotency-Key goes with JSON; commands hold their session');
+  const { identity, request } = await authenticateCall(parts, call);
+  const reader = new ByteReader(call.message.data);
+  const open = streamOpenerFor(opcode);
+  if (open !== undefined) {
+    respondWithStream(parts, call, BINARY_FORMAT, { identity, request }, (output) => open(output, 0, reader));
+    return undefined;
+  }
+  const { memory, maxPayloadBytes } = parts.output;
+  const context = { identity, caller: NATS_CALLER, request, answers: memory, maxFrameBytes: maxPayloadBytes };
+  const write = await handleRequest(parts.service, opcode, reader, context);
+  const maybeApplied = opcode === OPCODE.WRITE;
+  const out = new ByteWriter();
+  try {
+    write(out);
+  } catch (error) {
+    throw new KvError('INTERNAL', asKvError(error).message, { maybeApplied, cause: error });
+  }
+  return { data: out.finish(), headers: BINARY_FORMAT.headers, maybeApplied };
+}
+
+/** Connection and stream control opcodes, which are not exposed as calls. */
+const CONTROL_OPCODES: ReadonlySet<number> = new Set([
+  OPCODE.HELLO,
+  OPCODE.PING,
+  OPCODE.PONG,
+  OPCODE.TRACE,
+  OPCODE.CANCEL,
+  OPCODE.CREDIT,
+]);
+/** Opcodes from this value up are sent by the server. */
+const FIRST_SERVER_OPCODE = OPCODE.WELCOME;
+
+/** Maps NATS call names, such as `lease-keep-alive`, to client protocol opcodes. */
+export const OPCODE_BY_CALL: ReadonlyMap<string, number> = new Map(
+  Object.entries(OPCODE)
+    .filter(([, opcode]) => opcode < FIRST_SERVER_OPCODE && !CONTROL_OPCODES.has(opcode))
+    .map(([name, opcode]) => [name.toLowerCase().replaceAll('_', '-'), opcode]),
+);
+
+interface EndpointStats {
+  readonly num_requests: number;
+  readonly num_errors: number;
+  readonly last_error: string;
+  /** Total processing time in nanoseconds. */
+  readonly processing_time: number;
+  readonly average_processing_time: number;
+}
+
+const NS_PER_MS = 1_000_000;
+
+/**
+ * A NATS service endpoint and the statistics that discovery reports for it: requests, processing time and
+ * errors.
+ */
+export class Endpoint {
+  readonly name: string;
+  readonly subject: string;
+  #requests = 0;
+  #errors = 0;
+  #lastError = '';
+  #processingMs = 0;
+
+  constructor(name: string, subject: string) {
+    this.name = name;
+    this.subject = subject;
+  }
+
+  recordRequest(processingMs: number): void {
+    this.#requests++;
+    this.#processingMs += processingMs;
+  }
+
+  recordError(error: unknown): void {
+    this.#errors++;
+    this.#lastError = messageOf(error);
+  }
+
+  get stats(): EndpointStats {
+    const processing = Math.round(this.#processingMs * NS_PER_MS);
+    return {
+      num_requests: this.#requests,
+      num_errors: this.#errors,
+      last_error: this.#lastError,
+      processing_time: processing,
+      average_processing_time: this.#requests === 0 ? 0 : Math.round(processing / this.#requests),
+    };
   }
 }

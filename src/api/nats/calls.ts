@@ -1,6 +1,6 @@
 /**
  * Serves request-reply calls over NATS. Each call has its own subject, and the response goes to `reply`.
- * Streaming calls respond with many messages (message_stream.ts).
+ * Streaming calls respond with many messages (message_streams.ts).
  *
  * Invariants:
  * - Every request with a `reply` gets a response or an error, unless the NATS connection is lost.
@@ -16,17 +16,12 @@ import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { JSON_TYPE } from '../rest/routing/route.ts';
-import { maxRunning } from '../tcp/greeting.ts';
-import { handleBinaryCall } from './bytes_calls.ts';
+import { maxRunning } from '../tcp/connection.ts';
 import type { Call, CallDependencies } from './call.ts';
-import { OPCODE_BY_CALL } from './call_names.ts';
-import { Endpoint } from './endpoint.ts';
-import { JsonCalls } from './json_calls.ts';
-import { ROUTE_BY_CALL } from './json_routes.ts';
-import { headerOf } from './replies/call_headers.ts';
-import { MessageStreams } from './replies/message_streams.ts';
-import { BINARY_FORMAT, JSON_FORMAT, type ResponseFormat } from './replies/response_format.ts';
-import { ResponseOutput } from './replies/response_output.ts';
+import { Endpoint, handleBinaryCall, OPCODE_BY_CALL } from './call.ts';
+import { JsonCalls, ROUTE_BY_CALL } from './json_calls.ts';
+import { MessageStreams } from './message_streams.ts';
+import { BINARY_FORMAT, headerOf, JSON_FORMAT, type ResponseFormat, ResponseOutput } from './responses.ts';
 
 /** How long close() waits for running requests. */
 const CLOSE_TIMEOUT_MS = 5_000;

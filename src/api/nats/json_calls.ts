@@ -1,14 +1,21 @@
 /** Handles JSON calls over NATS by running the REST door's routes without HTTP. */
+import * as z from 'zod';
 import { Counters } from '../../client/increment.ts';
 import { KvError } from '../../foundation/errors.ts';
+import type { BusMessage } from '../../foundation/nats/bus.ts';
+import { showValue } from '../../foundation/schema_issues.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
-import type { HttpHeaders, HttpResponse } from '../http/exchange.ts';
+import { decodeBase64 } from '../base64.ts';
+import type { HttpHead, HttpHeaders, HttpResponse } from '../http/exchange.ts';
+import { SMALL_REQUEST_BYTES } from '../request_budget.ts';
+import { requestContextOf } from '../request_contexts.ts';
 import { WATCH_QUERY, watchRequestOf } from '../rest/routes/watch_route.ts';
-import { parseParams, type Route, type RouteDependencies } from '../rest/routing/route.ts';
-import { runRoute, type UnparsedRequest } from '../rest/run_route.ts';
-import { MAX_CREDIT_BYTES } from '../tcp/stream_output.ts';
-import { openWatch } from '../tcp/watch_stream.ts';
+import { ROUTES } from '../rest/routes.ts';
+import { jsonBody } from '../rest/routing/json_body.ts';
+import { JSON_TYPE, parseParams, type Route, type RouteDependencies } from '../rest/routing/route.ts';
+import { type ParsedRequest, runRoute, type UnparsedRequest } from '../rest/run_route.ts';
+import { MAX_CREDIT_BYTES, openWatch } from '../tcp/streams.ts';
 import {
   authenticateCall,
   type Call,
@@ -16,9 +23,51 @@ import {
   type CallResponse,
   respondWithStream,
 } from './call.ts';
-import { jsonRequest, parseFields } from './json_request.ts';
-import { ROUTE_BY_CALL } from './json_routes.ts';
-import { JSON_FORMAT } from './replies/response_format.ts';
+import { headerOf, JSON_FORMAT } from './responses.ts';
+
+const ROUTE_SIGNATURES: Readonly<Record<string, string>> = {
+  get: 'GET /v1/kv',
+  scan: 'GET /v1/kv',
+  put: 'PUT /v1/kv',
+  delete: 'DELETE /v1/kv',
+  txn: 'POST /v1/txn',
+  batch: 'POST /v1/batch',
+  increment: 'POST /v1/increment',
+  'lease-grant': 'POST /v1/leases',
+  'lease-revoke': 'DELETE /v1/leases/{lease}',
+  'lease-keep-alive': 'POST /v1/leases/{lease}/keep-alive',
+  'lease-time-to-live': 'GET /v1/leases/{lease}',
+  leases: 'GET /v1/leases',
+  lock: 'POST /v1/locks/{name}',
+  unlock: 'DELETE /v1/locks/{name}',
+  campaign: 'POST /v1/elections/{name}',
+  proclaim: 'PUT /v1/elections/{name}',
+  resign: 'DELETE /v1/elections/{name}',
+  leader: 'GET /v1/elections/{name}',
+  'session-open': 'POST /v1/sessions',
+  'session-close': 'DELETE /v1/sessions/{session}',
+  status: 'GET /v1/status',
+  members: 'GET /v1/members',
+  'member-add': 'POST /v1/members',
+  'member-promote': 'POST /v1/members/{id}/promote',
+  'member-update': 'PUT /v1/members/{id}',
+  'member-remove': 'DELETE /v1/members/{id}',
+  'move-leader': 'POST /v1/leader',
+  quotas: 'GET /v1/quotas',
+  'quota-set': 'PUT /v1/quotas',
+  'quota-remove': 'DELETE /v1/quotas',
+  compact: 'POST /v1/compact',
+  authenticate: 'POST /v1/login',
+};
+
+/** Maps NATS call names to REST routes. */
+export const ROUTE_BY_CALL: ReadonlyMap<string, Route> = new Map(
+  Object.entries(ROUTE_SIGNATURES).map(([name, place]) => {
+    const route = ROUTES.find(({ method, path }) => `${method} ${path}` === place);
+    if (route === undefined) throw new TypeError(`there is no route ${place}`);
+    return [name, route];
+  }),
+);
 
 const OK = 200;
 
@@ -102,3 +151,89 @@ export class JsonCalls {
 /** Passes a non-200 status in a header, such as 304 for an unchanged value. */
 const statusHeaders = (status: number): HttpHeaders =>
   status === OK ? {} : { 'Nats-Service-Error-Code': String(status) };
+
+const FIELDS = z.record(z.string(), z.union([z.string(), z.number(), z.boolean()]));
+const OBJECT = z.record(z.string(), z.unknown());
+/** The node cannot detect that a NATS client has stopped waiting, so a call blocks only if it sets `wait`. */
+const DEFAULTS = { wait: '0' };
+const VALUE_FIELDS = ['value', 'valueEncoding'];
+const NO_BYTES = Buffer.alloc(0);
+
+type Fields = ReadonlyMap<string, string>;
+
+/**
+ * Converts a NATS JSON message to a REST request. The message's fields supply the route's path, query and
+ * JSON body parameters. The `value` field supplies a raw body.
+ */
+export function jsonRequest(route: Route, message: BusMessage, room: HttpHead['room']): UnparsedRequest {
+  const header = (name: string): string | undefined =>
+    name === 'accept' ? JSON_TYPE : headerOf(message, name);
+  const head = { header, remote: {}, room, context: requestContextOf(header) };
+  return {
+    head,
+    isLarge: message.data.length > SMALL_REQUEST_BYTES,
+    parse: () => parse(route, message, head),
+  };
+}
+
+/** @throws KvError INVALID_ARGUMENT, HttpProblem */
+function parse(route: Route, message: BusMessage, head: UnparsedRequest['head']): ParsedRequest {
+  const inPath = Object.keys(route.parameters.path);
+  const inQuery = Object.keys(route.parameters.query);
+  const params =
+    route.body === undefined
+      ? parseFields(message, [...inPath, ...inQuery, ...(route.bytes === undefined ? [] : VALUE_FIELDS)])
+      : new Map<string, string>();
+  const body = route.body === undefined ? decodeValue(params) : bodyOf(message, inPath, params);
+  const pick = (names: readonly string[]) => [...params].filter(([name]) => names.includes(name));
+  const defaults = Object.entries(DEFAULTS).filter(([name]) => inQuery.includes(name));
+  return {
+    path: new Map(pick(inPath).map(([name, text]) => [name, encodeURIComponent(text)])),
+    request: {
+      method: route.method,
+      path: route.path,
+      query: new URLSearchParams(Object.fromEntries([...defaults, ...pick(inQuery)])),
+      body,
+      reachedAt: undefined,
+      ...head,
+    },
+  };
+}
+
+/**
+ * Returns the message's fields as strings, which the route schemas expect.
+ * @throws KvError INVALID_ARGUMENT, HttpProblem
+ */
+function parseFields({ data }: BusMessage, allowed: readonly string[]): Map<string, string> {
+  if (data.length === 0) return new Map();
+  const fields = Object.entries(jsonBody(data, FIELDS));
+  const unknown = fields.find(([name]) => !allowed.includes(name));
+  if (unknown === undefined) return new Map(fields.map(([name, value]) => [name, String(value)]));
+  const allowedList = allowed.length === 0 ? 'none' : allowed.join(', ');
+  throw new KvError('INVALID_ARGUMENT', `unknown field ${showValue(unknown[0])}, allowed: ${allowedList}`);
+}
+
+/**
+ * Returns the route's JSON body, after moving the path parameters from it into `params`.
+ * @throws KvError INVALID_ARGUMENT, HttpProblem
+ */
+function bodyOf({ data }: BusMessage, inPath: readonly string[], params: Map<string, string>): Buffer {
+  const body = Buffer.from(data);
+  if (inPath.length === 0) return body;
+  const rest = { ...jsonBody(body, OBJECT) };
+  for (const name of inPath) {
+    if (rest[name] !== undefined) params.set(name, String(rest[name]));
+    delete rest[name];
+  }
+  return Buffer.from(JSON.stringify(rest));
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+function decodeValue(fields: Fields): Buffer {
+  const value = fields.get('value');
+  const encoding = fields.get('valueEncoding') ?? 'utf8';
+  if (encoding !== 'utf8' && encoding !== 'base64')
+    throw new KvError('INVALID_ARGUMENT', `valueEncoding is ${showValue(encoding)}, allowed: base64`);
+  if (value === undefined) return NO_BYTES;
+  return encoding === 'base64' ? decodeBase64('value', value) : Buffer.from(value);
+}

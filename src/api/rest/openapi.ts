@@ -5,12 +5,12 @@
  */
 import * as z from 'zod';
 import { VERSION } from '../../foundation/version.ts';
-import { PROBLEM_TYPE } from '../http/size_limits.ts';
+import { PROBLEM_TYPE } from '../http/request_limits.ts';
 import { COMPONENTS, Problem } from './routing/components.ts';
-import { IDEMPOTENCY_HEADER } from './routing/idempotency_key.ts';
 import {
   BYTES_TYPE,
   COMMON_QUERY,
+  IDEMPOTENCY_HEADER,
   JSON_TYPE,
   type ResponseSpec,
   type Route,

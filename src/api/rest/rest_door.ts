@@ -5,7 +5,7 @@ import { type HttpHandler, type HttpResponse, hasBody, type IncomingRequest } fr
 import { ROUTES } from './routes.ts';
 import { HttpProblem, sendProblem } from './routing/problem.ts';
 import type { RouteDependencies } from './routing/route.ts';
-import { RouteTable } from './routing/route_table.ts';
+import { RouteTable } from './routing/route.ts';
 import { runRoute } from './run_route.ts';
 
 const PREFIX = '/v1/';

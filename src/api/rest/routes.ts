@@ -1,17 +1,14 @@
 /** All routes of the REST door. docs/rest.md shows how they are used. */
 
 import { openApiDocument } from './openapi.ts';
-import { COMPACT_ROUTE } from './routes/compact_route.ts';
-import { ELECTION_ROUTES } from './routes/election_routes.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
 import { KEY_ROUTES } from './routes/key_routes.ts';
 import { LEASE_ROUTES } from './routes/lease_routes.ts';
-import { LOCK_ROUTES } from './routes/lock_routes.ts';
+import { ELECTION_ROUTES, LOCK_ROUTES } from './routes/lock_routes.ts';
+import { COMPACT_ROUTE, SNAPSHOT_ROUTE, STATUS_ROUTE } from './routes/maintenance_routes.ts';
 import { MEMBER_ROUTES } from './routes/member_routes.ts';
 import { QUOTA_ROUTES } from './routes/quota_routes.ts';
 import { SESSION_ROUTES } from './routes/session_routes.ts';
-import { SNAPSHOT_ROUTE } from './routes/snapshot_route.ts';
-import { STATUS_ROUTE } from './routes/status_route.ts';
 import { TXN_ROUTES } from './routes/txn_routes.ts';
 import { WATCH_ROUTE } from './routes/watch_route.ts';
 import { JSON_TYPE, type Route, route } from './routing/route.ts';

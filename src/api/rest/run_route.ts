@@ -5,9 +5,9 @@ import { callerOf } from '../../service/caller.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { HttpHead, HttpRequest, HttpResponse } from '../http/exchange.ts';
 import { requireLogin } from '../request_budget.ts';
-import { writeIdFromHeader } from './routing/idempotency_key.ts';
 import { problemOf } from './routing/problem.ts';
 import type { Route, RouteDependencies } from './routing/route.ts';
+import { writeIdFromHeader } from './routing/route.ts';
 import { callOptionsOf } from './sign_in.ts';
 
 const INPUT_STATUSES = [400, 413];

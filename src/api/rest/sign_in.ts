@@ -9,8 +9,8 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Caller } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { CallOptions, LoginResult, Service } from '../../service/service.ts';
-import { parseBearerToken } from '../bearer.ts';
 import type { HttpRequest } from '../http/exchange.ts';
+import { parseBearerToken } from '../request_contexts.ts';
 import { component } from './routing/components.ts';
 import { jsonRoute, type Route } from './routing/route.ts';
 

@@ -6,7 +6,6 @@
  * the output limit fail with OVERLOADED. Each event loop turn's responses share one write, and values are
  * copied once. Every request gets exactly one response, or the connection closes.
  */
-
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
@@ -16,9 +15,17 @@ import { type Caller, callerOf, type DoorName } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
-import type { Service } from '../../service/service.ts';
+import type { CallOptions, Service } from '../../service/service.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
-import { readTrace, writeGetResponse } from '../../wire/client/client_codec.ts';
+import {
+  type Hello,
+  PROTOCOL_VERSION,
+  readHello,
+  readTrace,
+  type Welcome,
+  writeGetResponse,
+  writeWelcome,
+} from '../../wire/client/client_codec.ts';
 import {
   beginFrame,
   endFrame,
@@ -29,19 +36,21 @@ import {
 } from '../../wire/client/client_frames.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
+import { termStarts } from '../../wire/messages/lineage.ts';
 import type { GetResponse } from '../../wire/messages/messages.ts';
 import { CLOSING } from '../reconnect_queue.ts';
-import type { RequestBudget } from '../request_budget.ts';
+import {
+  type RequestBudget,
+  Reservation,
+  requireLogin,
+  SMALL_REQUEST_BYTES,
+  tooManyUploads,
+} from '../request_budget.ts';
 import { tracedRequest } from '../request_contexts.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
-import { ClientLiveness } from './client_liveness.ts';
 import { ConnectionOutput } from './connection_output.ts';
-import { acceptHello, maxRunning, writeWelcomeFrame } from './greeting.ts';
-import { LargeFrames } from './large_frames.ts';
 import { handleAdmin, handleGet, handleWrite } from './requests.ts';
-import { oversizeError, slowReaderError } from './response_errors.ts';
-import type { DoorStream, StreamOutput } from './stream_output.ts';
-import { streamOpenerFor } from './streams.ts';
+import { type DoorStream, type StreamOutput, streamOpenerFor } from './streams.ts';
 
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
@@ -422,3 +431,183 @@ export class DoorConnection implements StreamOutput {
     }
   }
 }
+
+const MIN_CLIENT_FRAME_BYTES = 1024;
+
+/** @throws KvError PROTOCOL, UNSUPPORTED_VERSION; both are fatal for the connection */
+function acceptHello(reader: ByteReader): Hello {
+  const hello = readHello(reader);
+  if (hello.minVersion > PROTOCOL_VERSION || hello.maxVersion < PROTOCOL_VERSION) {
+    throw new KvError(
+      'UNSUPPORTED_VERSION',
+      `client speaks versions ${hello.minVersion} to ${hello.maxVersion}, this node ${PROTOCOL_VERSION}`,
+      { details: { minVersion: PROTOCOL_VERSION, maxVersion: PROTOCOL_VERSION } },
+    );
+  }
+  if (hello.maxFrameBytes < MIN_CLIENT_FRAME_BYTES) {
+    throw new KvError('PROTOCOL', `a client must take frames of ${MIN_CLIENT_FRAME_BYTES} bytes`);
+  }
+  return hello;
+}
+
+function welcomeOf(node: {
+  readonly service: Service;
+  readonly config: DoorConfig;
+  readonly limits: Limits;
+  readonly traces?: boolean | undefined;
+}): Welcome {
+  const { config, limits, service } = node;
+  const status = service.status();
+  return {
+    traces: node.traces,
+    version: PROTOCOL_VERSION,
+    nodeId: status.id,
+    leader: status.leader,
+    clusterId: status.clusterId,
+    // The client has not authenticated yet, so it does not learn how far the log has come.
+    lineage: termStarts(service.lineage()),
+    limits: {
+      maxFrameBytes: config.maxFrameBytes,
+      maxKeyBytes: limits.maxKeyBytes,
+      maxValueBytes: limits.maxValueBytes,
+      maxCommandBytes: limits.maxCommandBytes,
+      maxTxnOperations: limits.maxTxnOperations,
+      maxDeleteRangeKeys: limits.maxDeleteRangeKeys,
+      maxSessionResults: limits.maxSessionResults,
+      // Advertise one less than the limit at which reading pauses, so that a compliant client's pings are
+      // always read.
+      maxRequests: maxRunning(config) - 1,
+      idleTimeoutMs: config.idleTimeoutMs,
+    },
+  };
+}
+
+/** Writes the WELCOME frame in response to HELLO. */
+function writeWelcomeFrame(out: ByteWriter, node: Parameters<typeof welcomeOf>[0]): void {
+  const start = beginFrame(out, OPCODE.WELCOME, 0);
+  writeWelcome(out, welcomeOf(node));
+  endFrame(out, start);
+}
+
+/** Returns the number of running requests at which a connection pauses reading. */
+export function maxRunning(config: DoorConfig): number {
+  return Math.max(2, config.maxRequestsPerConnection);
+}
+
+const UPLOAD_PING_INTERVAL_MS = 500;
+/** An incomplete frame of this size indicates a large request or a slow link. */
+const LARGE_FRAME_BYTES = 4 * 1024;
+
+/**
+ * Tracks a client's activity and decides when to ping it.
+ *
+ * A silent client is pinged once, after half the idle timeout. A client that is uploading a large request is
+ * pinged every `UPLOAD_PING_INTERVAL_MS`, because it cannot see the upload's progress and would mistake a
+ * slow link for a dead node.
+ */
+class ClientLiveness {
+  #lastActivityMs: number;
+  #pinged = false;
+  #lastUploadPingMs = Number.NEGATIVE_INFINITY;
+
+  constructor(nowMs: number) {
+    this.#lastActivityMs = nowMs;
+  }
+
+  /** Records that the client sent bytes or read all pending output. */
+  touch(nowMs: number): void {
+    this.#lastActivityMs = nowMs;
+    this.#pinged = false;
+  }
+
+  silentMs(nowMs: number): number {
+    return nowMs - this.#lastActivityMs;
+  }
+
+  /** Returns true once per idle period, when the ping is due. */
+  isIdlePingDue(nowMs: number, idleTimeoutMs: number): boolean {
+    if (this.#pinged || this.silentMs(nowMs) < idleTimeoutMs / 2) return false;
+    this.#pinged = true;
+    return true;
+  }
+
+  /** Returns true if a ping is due because a large frame is still arriving. */
+  isUploadPingDue(unfinishedBytes: number): boolean {
+    if (
+      unfinishedBytes < LARGE_FRAME_BYTES ||
+      this.#lastActivityMs - this.#lastUploadPingMs < UPLOAD_PING_INTERVAL_MS
+    )
+      return false;
+    this.#lastUploadPingMs = this.#lastActivityMs;
+    return true;
+  }
+}
+
+/** The state of one large frame. */
+interface LargeFrame {
+  readonly reservation: Reservation;
+  /** The error to respond with, if the frame was dropped. */
+  refusal: Promise<unknown> | undefined;
+}
+
+/**
+ * Decides, while a large frame arrives, whether its connection keeps it (request_budget.ts). A refused frame
+ * is read to its end and dropped, so that the connection and its other requests go on.
+ */
+class LargeFrames {
+  readonly #frames: FrameReader;
+  readonly #service: Service;
+  readonly #budget: RequestBudget;
+  readonly #source: CallOptions;
+  #current: LargeFrame | undefined;
+
+  constructor(frames: FrameReader, service: Service, budget: RequestBudget, source: CallOptions) {
+    this.#frames = frames;
+    this.#service = service;
+    this.#budget = budget;
+    this.#source = source;
+  }
+
+  /** Call it when a frame lacks bytes. */
+  onIncomplete(): void {
+    const { unreadBytes } = this.#frames;
+    if (unreadBytes <= SMALL_REQUEST_BYTES || this.#current?.refusal !== undefined) return;
+    if (this.#admit(unreadBytes).refusal !== undefined) this.#frames.dropPayload();
+  }
+
+  /** Call it when a frame is complete. Returns undefined for a small one. The caller releases a large one. */
+  onComplete(): LargeFrame | undefined {
+    const { sizeBytes } = this.#frames;
+    if (sizeBytes <= SMALL_REQUEST_BYTES && this.#current === undefined) return undefined;
+    const frame = this.#current?.refusal === undefined ? this.#admit(sizeBytes) : this.#current;
+    this.#current = undefined;
+    return frame;
+  }
+
+  close(): void {
+    this.#current?.reservation.release();
+  }
+
+  #admit(sizeBytes: number): LargeFrame {
+    this.#current ??= { reservation: new Reservation(this.#budget), refusal: undefined };
+    const frame = this.#current;
+    const { identity, caller, request } = this.#source;
+    frame.refusal = requireLogin(this.#service, { identity, caller, request })?.then(
+      () => new KvError('AUTH_STALE', 'rights were still enforced when the request arrived; try again'),
+      (error: unknown) => error,
+    );
+    if (frame.refusal === undefined && !frame.reservation.resize(sizeBytes))
+      frame.refusal = Promise.resolve(tooManyUploads());
+    if (frame.refusal !== undefined) frame.reservation.release();
+    return frame;
+  }
+}
+
+const slowReaderError = (): KvError =>
+  new KvError('OVERLOADED', 'too many answers wait to be read by this client');
+
+const oversizeError = (limitBytes: number, maybeApplied: boolean): KvError =>
+  new KvError('FRAME_TOO_LARGE', 'the answer is longer than the client takes', {
+    maybeApplied,
+    details: { limitBytes },
+  });

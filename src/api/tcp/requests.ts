@@ -2,7 +2,6 @@
  * Handles the client protocol's unary requests for every door that uses the protocol. Also holds the shared
  * key validation.
  */
-
 import { isWildcard, resolveWildcard } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -11,9 +10,17 @@ import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
-import type { CallOptions, ResponseMemory, Service } from '../../service/service.ts';
+import type { CallOptions, LoginResult, ResponseMemory, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeMembers, writeStatus, writeStatuses } from '../../wire/client/client_admin_codec.ts';
+import {
+  readAuthRequest,
+  readCredentials,
+  writeAuthStatus,
+  writeNames,
+  writeRole,
+  writeUser,
+} from '../../wire/client/client_auth_codec.ts';
 import {
   MAX_TIMEOUT_MS,
   readGet,
@@ -22,20 +29,33 @@ import {
   writeRangeResponse,
 } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
+import {
+  writeKeepAliveResponse,
+  writeLeases,
+  writeTimeToLive,
+} from '../../wire/client/client_lease_codec.ts';
+import {
+  readCompact,
+  readHashRequest,
+  readQuotaRequest,
+  writeAlarmsResponse,
+  writeClusterHash,
+  writeKeyHash,
+  writeQuotasResponse,
+} from '../../wire/client/client_maintenance_codec.ts';
 import { writeUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
 import { writeLineage } from '../../wire/client/lineage_codec.ts';
 import { readLogPageRequest, writeLogPage } from '../../wire/client/log_page_codec.ts';
+import { readLease } from '../../wire/commands/lease_codec.ts';
+import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import type { GetResponse, NodeStatus } from '../../wire/messages/messages.ts';
-import { type AuthenticatedConnection, handleAuth, isAuthOpcode } from './auth_requests.ts';
-import { handleLease, isLeaseOpcode } from './lease_requests.ts';
-import { handleMaintenance } from './maintenance_requests.ts';
 
 /** Size allowance for a range response's fields other than its records. */
 const RESPONSE_OVERHEAD_BYTES = 64;
 
 /** The identity and origin of a call. */
-export interface CallSource {
+interface CallSource {
   readonly identity: Identity | undefined;
   readonly caller: Caller | undefined;
   /** The id and trace context of the request being parsed. */
@@ -71,7 +91,7 @@ export function checkUserEnd(end: Uint8Array | undefined): void {
 }
 
 /** The client of a request, and the limits on its responses. */
-export interface ClientContext extends AuthenticatedConnection {
+interface ClientContext extends AuthenticatedConnection {
   readonly caller: Caller | undefined;
   /** The largest response frame that the client accepts. */
   readonly maxFrameBytes: number;
@@ -267,4 +287,170 @@ function callOptions(
   const timeoutMs = reader.varint();
   if (isLastField) reader.expectEnd();
   return callOptionsOf(timeoutMs, source, room);
+}
+
+const isAuthOpcode = (opcode: number): boolean => opcode >= OPCODE.AUTHENTICATE && opcode <= OPCODE.ROLE_LIST;
+
+/** The connection state that AUTHENTICATE updates. */
+interface AuthenticatedConnection {
+  identity: Identity | undefined;
+}
+
+/**
+ * Handles an auth request and returns a function that writes the response payload. AUTHENTICATE sets the
+ * connection's identity, and renews the token if a valid one is sent.
+ * @throws KvError PROTOCOL for a malformed payload, or any service error
+ */
+async function handleAuth(
+  service: Service,
+  opcode: number,
+  reader: ByteReader,
+  connection: AuthenticatedConnection,
+  options: CallOptions,
+): Promise<(out: ByteWriter) => void> {
+  const { auth } = service;
+  switch (opcode) {
+    case OPCODE.AUTHENTICATE: {
+      const { token, identity } = await authenticate(service, reader, options);
+      connection.identity = identity;
+      return (out) => out.string(token).varint(identity.expiresAtMs);
+    }
+    case OPCODE.AUTH_CHANGE: {
+      const request = readAuthRequest(reader);
+      reader.expectEnd();
+      await auth.change(request, options);
+      return () => undefined;
+    }
+    case OPCODE.AUTH_STATUS: {
+      reader.expectEnd();
+      const status = await auth.status(options);
+      return (out) => writeAuthStatus(out, status);
+    }
+    case OPCODE.USER_GET: {
+      const user = await auth.user(readName(reader), options);
+      return (out) => writeUser(out, user);
+    }
+    case OPCODE.ROLE_GET: {
+      const role = await auth.role(readName(reader), options);
+      return (out) => writeRole(out, role);
+    }
+    default: {
+      reader.expectEnd();
+      const names = await (opcode === OPCODE.USER_LIST ? auth.users(options) : auth.roles(options));
+      return (out) => writeNames(out, names);
+    }
+  }
+}
+
+async function authenticate(
+  { auth }: Service,
+  reader: ByteReader,
+  options: CallOptions,
+): Promise<LoginResult> {
+  const credentials = readCredentials(reader);
+  reader.expectEnd();
+  return 'token' in credentials
+    ? auth.renew(credentials.token, options)
+    : auth.authenticate(credentials.user, credentials.password, options);
+}
+
+function readName(reader: ByteReader): string {
+  const name = reader.string();
+  reader.expectEnd();
+  return name;
+}
+
+const isLeaseOpcode = (opcode: number): boolean =>
+  opcode >= OPCODE.LEASE_KEEP_ALIVE && opcode <= OPCODE.LEASES;
+
+/**
+ * Like `handleAdmin`, with `reader` positioned after the timeout field.
+ * @throws KvError PROTOCOL for a malformed payload
+ */
+async function handleLease(
+  { leases }: Service,
+  opcode: number,
+  reader: ByteReader,
+  call: CallOptions,
+): Promise<(out: ByteWriter) => void> {
+  switch (opcode) {
+    case OPCODE.LEASE_KEEP_ALIVE: {
+      const lease = readLease(reader);
+      reader.expectEnd();
+      const renewed = await leases.keepAlive(lease, call);
+      return (out) => writeKeepAliveResponse(out, renewed);
+    }
+    case OPCODE.LEASE_TIME_TO_LIVE: {
+      const lease = readLease(reader);
+      const withKeys = reader.bool();
+      reader.expectEnd();
+      const found = await leases.timeToLive(lease, withKeys, call);
+      return (out) => writeTimeToLive(out, found);
+    }
+    default: {
+      reader.expectEnd();
+      const found = await leases.list(call);
+      return (out) => writeLeases(out, found);
+    }
+  }
+}
+
+/**
+ * Like `handleAdmin`, with `reader` positioned after the timeout field. Returns undefined for other opcodes.
+ * @throws KvError PROTOCOL for a malformed payload
+ */
+async function handleMaintenance(
+  service: Service,
+  opcode: number,
+  reader: ByteReader,
+  call: CallOptions,
+): Promise<((out: ByteWriter) => void) | undefined> {
+  switch (opcode) {
+    case OPCODE.COMPACT: {
+      const request = readCompact(reader);
+      reader.expectEnd();
+      const revision = await service.compact(request, call);
+      return (out) => out.varint(revision);
+    }
+    case OPCODE.HASH: {
+      const request = readHashRequest(reader);
+      reader.expectEnd();
+      const hash = await service.hash(request, call);
+      return (out) => writeKeyHash(out, hash);
+    }
+    case OPCODE.CLUSTER_HASH: {
+      reader.expectEnd();
+      const hashes = await service.clusterHash(call);
+      return (out) => writeClusterHash(out, hashes);
+    }
+    case OPCODE.ALARMS: {
+      reader.expectEnd();
+      const alarms = await service.alarms(call);
+      return (out) => writeAlarmsResponse(out, alarms);
+    }
+    case OPCODE.ALARM: {
+      const action = reader.bool() ? 'clear' : 'raise';
+      // An alarm raised by a client stays active until it is explicitly cleared.
+      const alarm = { ...readAlarm(reader), byNode: false };
+      reader.expectEnd();
+      const alarms = await service.changeAlarm(action, alarm, call);
+      return (out) => writeAlarmsResponse(out, alarms);
+    }
+    case OPCODE.QUOTAS: {
+      reader.expectEnd();
+      const quotas = await service.quotas.list(call);
+      return (out) => writeQuotasResponse(out, quotas);
+    }
+    case OPCODE.QUOTA: {
+      const { prefix, limits } = readQuotaRequest(reader);
+      reader.expectEnd();
+      const { quotas } = service;
+      const revision = await (limits === undefined
+        ? quotas.remove(prefix, call)
+        : quotas.set(prefix, limits, call));
+      return (out) => out.varint(revision);
+    }
+    default:
+      return undefined;
+  }
 }

@@ -1,11 +1,74 @@
-/** Maps the streaming opcodes of the TCP door to the functions that open their streams. */
+/**
+ * The streaming requests of the client protocol: scans, watches and snapshots, under credit-based flow
+ * control.
+ */
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { keyAfter } from '../../foundation/record.ts';
+import type { Caller } from '../../service/caller.ts';
+import type { Identity } from '../../service/identity.ts';
+import type { CallOptions, Service, WatchHandle } from '../../service/service.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { readScan, readWatch, writeBatch, writePage } from '../../wire/client/client_codec.ts';
+import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
+import { writeSnapshotHead } from '../../wire/client/client_maintenance_codec.ts';
+import { asKvError } from '../../wire/error_codec.ts';
+import type {
+  ScanPageRequest,
+  ScanPageResponse,
+  WatchBatch,
+  WatchRequest,
+} from '../../wire/messages/messages.ts';
+import { callOptionsOf, checkUserEnd, checkUserKey } from './requests.ts';
 
-import type { ByteReader } from '../../wire/bytes/varint.ts';
-import { OPCODE } from '../../wire/client/client_frames.ts';
-import { openScan } from './scan_stream.ts';
-import { openSnapshot } from './snapshot_stream.ts';
-import type { DoorStream, StreamOutput } from './stream_output.ts';
-import { openWatch } from './watch_stream.ts';
+export interface StreamOutput {
+  readonly context: { readonly service: Service; readonly ports: Ports };
+  readonly identity: Identity | undefined;
+  readonly caller: Caller | undefined;
+  readonly request?: CallOptions['request'];
+  readonly out: ByteWriter;
+  /** If false, the stream must stop writing until the connection calls its `onDrain`. */
+  readonly hasRoom: boolean;
+  /** How many bytes a stream may write at once while `hasRoom` is true. */
+  readonly roomBytes: number;
+  /** The largest frame that the client accepts. */
+  readonly maxFrameBytes: number;
+  /** Overrides the client protocol's encoding of watch batches. */
+  readonly batchForm?: BatchEncoder;
+  /**
+   * Finishes the frame that begins at `start`. Returns its payload size, or undefined if the frame was too
+   * large and was discarded.
+   */
+  endStreamFrame(start: number): number | undefined;
+  writeError(opcode: number, requestId: number, error: KvError): void;
+  /** Called by a stream after it writes its STREAM_END. */
+  streamEnded(requestId: number): void;
+  flushSoon(): void;
+}
+
+export interface BatchEncoder {
+  /** Splits a batch into smaller batches that must not share a frame. */
+  split(batch: WatchBatch): readonly WatchBatch[];
+  /** Writes the events [from, to) of a batch. `partial` is true if more events follow. */
+  write(out: ByteWriter, batch: WatchBatch, from: number, to: number, partial: boolean): void;
+  /** The fraction of the maximum frame size that keys and values may fill. */
+  readonly fill: number;
+}
+
+export interface DoorStream {
+  start(): void;
+  /** Adds flow-control credit granted by the client. */
+  grant(creditBytes: number): void;
+  /** Called when the output buffer has drained. */
+  onDrain(): void;
+  /** Ends the stream with a STREAM_END frame. `error` is undefined if the client cancelled. */
+  end(error: KvError | undefined): void;
+  /** Called when the connection has closed. Releases resources without writing anything. */
+  abandon(): void;
+}
+
+/** Upper bound on a stream's credit, however much the client grants. */
+export const MAX_CREDIT_BYTES = 2 ** 40;
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
 type StreamOpener = (output: StreamOutput, requestId: number, reader: ByteReader) => DoorStream;
@@ -21,5 +84,426 @@ export function streamOpenerFor(opcode: number): StreamOpener | undefined {
       return openSnapshot;
     default:
       return undefined;
+  }
+}
+
+const MAX_PAGE_BYTES = 4 * 1024 * 1024;
+const MAX_PAGE_RECORDS = 10_000;
+
+/** @throws KvError PROTOCOL, INVALID_ARGUMENT */
+function openScan(output: StreamOutput, requestId: number, reader: ByteReader): DoorStream {
+  const timeoutMs = reader.varint();
+  const creditBytes = reader.varint();
+  const request = readScan(reader);
+  checkUserKey(request.start);
+  checkUserEnd(request.end);
+  if (request.limit === 0) throw new KvError('INVALID_ARGUMENT', 'limit is 0, allowed: at least 1');
+  if (request.maxBytes === 0) throw new KvError('INVALID_ARGUMENT', 'maxBytes is 0, allowed: at least 1');
+  return new ScanStream(output, requestId, request, creditBytes, callOptionsOf(timeoutMs, output));
+}
+
+/**
+ * Serves a SCAN on the TCP door: streams pages of one revision under credit-based flow control.
+ *
+ * Invariants:
+ * - All pages are read at the revision of the first page.
+ * - At most one fetch is in flight, and none starts while the credit is used up or the output is full.
+ * - A page never exceeds the frame size limit.
+ */
+class ScanStream implements DoorStream {
+  private readonly output: StreamOutput;
+  private readonly requestId: number;
+  private readonly call: CallOptions;
+  /** True if the client granted no credit. It then gets a single page in a RESULT frame. */
+  private readonly singlePage: boolean;
+  private request: ScanPageRequest;
+  private credit: number;
+  private fetching = false;
+  private ended = false;
+
+  constructor(
+    output: StreamOutput,
+    requestId: number,
+    request: ScanPageRequest,
+    creditBytes: number,
+    call: CallOptions,
+  ) {
+    this.output = output;
+    this.requestId = requestId;
+    this.request = request;
+    this.singlePage = creditBytes === 0;
+    this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
+    this.call = call;
+  }
+
+  start(): void {
+    this.fetch();
+  }
+
+  grant(creditBytes: number): void {
+    this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
+    this.onDrain();
+  }
+
+  onDrain(): void {
+    if (!this.fetching && !this.ended && this.mayContinue()) this.fetch();
+  }
+
+  end(error: KvError | undefined): void {
+    if (this.ended) return;
+    this.ended = true;
+    if (error !== undefined) {
+      this.output.writeError(this.singlePage ? OPCODE.ERROR : OPCODE.STREAM_END, this.requestId, error);
+    } else if (this.singlePage) {
+      this.output.writeError(
+        OPCODE.ERROR,
+        this.requestId,
+        new KvError('CANCELLED', 'the scan was cancelled'),
+      );
+    } else {
+      endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
+    }
+    this.output.streamEnded(this.requestId);
+  }
+
+  abandon(): void {
+    this.ended = true;
+  }
+
+  private mayContinue(): boolean {
+    return this.singlePage || (this.credit > 0 && this.output.hasRoom);
+  }
+
+  private fetch(): void {
+    this.fetching = true;
+    try {
+      const page = this.output.context.service.scan(
+        {
+          ...this.request,
+          limit: Math.min(this.request.limit, MAX_PAGE_RECORDS),
+          maxBytes: Math.min(
+            this.request.maxBytes,
+            MAX_PAGE_BYTES,
+            Math.max(1, this.output.maxFrameBytes >> 2),
+            this.singlePage ? MAX_PAGE_BYTES : this.output.roomBytes,
+          ),
+        },
+        this.call,
+      );
+      if (page instanceof Promise) {
+        page.then(
+          (fetched) => this.deliver(fetched),
+          (error) => this.end(asKvError(error)),
+        );
+      } else {
+        this.deliver(page);
+      }
+    } catch (error) {
+      this.end(asKvError(error));
+    }
+  }
+
+  /** Writes a page synchronously, because its bytes are valid only in the current event loop turn. */
+  private deliver(page: ScanPageResponse): void {
+    this.fetching = false;
+    if (this.ended) return;
+    const { out } = this.output;
+    const start = beginFrame(out, this.singlePage ? OPCODE.RESULT : OPCODE.STREAM_DATA, this.requestId);
+    try {
+      writePage(out, page);
+    } catch (error) {
+      // Discard the partial frame, which would corrupt all later frames.
+      out.truncate(start);
+      this.end(asKvError(error));
+      return;
+    }
+    const sizeBytes = this.output.endStreamFrame(start);
+    if (sizeBytes === undefined) {
+      // `maxBytes` counts neither the records' metadata nor the record that crosses it.
+      const records = page.records.slice(0, page.records.length >> 1);
+      if (records.length > 0) this.deliver({ ...page, records, more: true });
+      else this.end(new KvError('FRAME_TOO_LARGE', 'an entry of the scan is longer than the client takes'));
+      return;
+    }
+    if (this.singlePage) {
+      this.ended = true;
+      this.output.streamEnded(this.requestId);
+      return;
+    }
+    this.credit -= sizeBytes;
+    const last = page.records.at(-1);
+    const limit = this.request.limit - page.records.length;
+    if (!page.more || limit <= 0 || last === undefined) {
+      this.end(undefined);
+      return;
+    }
+    const rest = { ...this.request, revision: page.revision, atTimeMs: undefined, limit };
+    this.request = rest.reverse
+      ? { ...rest, end: Uint8Array.from(last.key) }
+      : { ...rest, start: keyAfter(last.key) };
+    this.output.flushSoon();
+    // Yield before the next page, so that a scan does not starve other requests.
+    this.output.context.ports.timers.afterIo(() => this.onDrain());
+  }
+}
+
+/** A batch is split into frames of about this size. */
+const PART_BYTES = 1024 * 1024;
+const DEFAULT_BATCH_ENCODER: BatchEncoder = { split: (batch) => [batch], write: writeBatch, fill: 1 / 2 };
+
+/** @throws KvError PROTOCOL, INVALID_ARGUMENT */
+export function openWatch(output: StreamOutput, requestId: number, reader: ByteReader): DoorStream {
+  reader.varint();
+  const creditBytes = reader.varint();
+  const request = readWatch(reader);
+  checkUserKey(request.start);
+  checkUserEnd(request.end);
+  return new WatchStream(output, requestId, request, creditBytes);
+}
+
+/**
+ * Serves a WATCH on the TCP door: streams the service's batches under credit-based flow control.
+ *
+ * Invariants:
+ * - The first frame has no events and carries the start revision minus 1.
+ * - Batches are sent in delivery order.
+ * - The watch is paused while the credit is used up or the output is full, so at most one batch is queued
+ *   here.
+ * - A batch larger than `PART_BYTES` is split across frames.
+ */
+class WatchStream implements DoorStream {
+  private readonly output: StreamOutput;
+  private readonly requestId: number;
+  private readonly request: WatchRequest;
+  private readonly encoder: BatchEncoder;
+  private credit: number;
+  private handle: WatchHandle | undefined;
+  /**
+   * Batches that cannot be sent yet, because the start revision is unknown or there is no credit. The service
+   * pauses after the first.
+   */
+  private queued: WatchBatch[] = [];
+  /** True while the service waits for `resume()`. */
+  private paused = false;
+  private ended = false;
+
+  constructor(output: StreamOutput, requestId: number, request: WatchRequest, creditBytes: number) {
+    this.output = output;
+    this.requestId = requestId;
+    this.request = request;
+    this.encoder = output.batchForm ?? DEFAULT_BATCH_ENCODER;
+    this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
+  }
+
+  start(): void {
+    const sink = {
+      deliver: (batch: WatchBatch) => this.deliver(batch),
+      end: (error: Error) => this.end(asKvError(error)),
+    };
+    const { context, identity, caller, request } = this.output;
+    context.service.watch(this.request, sink, { identity, caller, request }).then(
+      (handle) => this.onOpened(handle),
+      (error) => this.end(asKvError(error)),
+    );
+  }
+
+  grant(creditBytes: number): void {
+    this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
+    this.onDrain();
+  }
+
+  onDrain(): void {
+    if (!this.paused || this.handle === undefined) return;
+    this.sendQueued();
+    if (this.queued.length > 0 || this.ended || !this.mayContinue()) return;
+    this.paused = false;
+    this.handle.resume();
+  }
+
+  private sendQueued(): void {
+    while (this.queued.length > 0 && !this.ended && this.mayContinue()) this.send(this.queued.shift()!);
+  }
+
+  end(error: KvError | undefined): void {
+    if (this.ended) return;
+    this.abandon();
+    if (error !== undefined) this.output.writeError(OPCODE.STREAM_END, this.requestId, error);
+    else endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
+    this.output.streamEnded(this.requestId);
+  }
+
+  abandon(): void {
+    this.ended = true;
+    this.queued = [];
+    this.handle?.cancel();
+  }
+
+  private onOpened(handle: WatchHandle): void {
+    if (this.ended) {
+      handle.cancel();
+      return;
+    }
+    this.handle = handle;
+    this.send({ revision: Math.max(0, handle.fromRevision - 1), events: [] });
+    this.onDrain();
+  }
+
+  private deliver(batch: WatchBatch): boolean {
+    if (this.ended) return false;
+    for (const part of this.encoder.split(batch)) this.queued.push(part);
+    if (this.handle !== undefined) this.sendQueued();
+    this.paused = this.queued.length > 0 || !this.mayContinue();
+    return !this.paused;
+  }
+
+  private mayContinue(): boolean {
+    return this.credit > 0 && this.output.hasRoom;
+  }
+
+  private send(batch: WatchBatch): void {
+    const partBytes = Math.min(PART_BYTES, this.output.maxFrameBytes * this.encoder.fill);
+    const count = batch.events.length;
+    let from = 0;
+    do {
+      let to = from;
+      for (let bytes = 0; to < count && (to === from || bytes < partBytes); to++) {
+        bytes += eventBytes(batch, to);
+        // The event that would overflow the part begins the next one.
+        if (to > from && bytes > partBytes) break;
+      }
+      const start = beginFrame(this.output.out, OPCODE.STREAM_DATA, this.requestId);
+      try {
+        this.encoder.write(this.output.out, batch, from, to, to < count);
+      } catch (error) {
+        // Discard the partial frame, which would corrupt all later frames.
+        this.output.out.truncate(start);
+        this.end(asKvError(error));
+        return;
+      }
+      const sizeBytes = this.output.endStreamFrame(start);
+      if (sizeBytes === undefined) {
+        const details = { revision: batch.events[from]?.record.modRevision ?? batch.revision };
+        this.end(new KvError('FRAME_TOO_LARGE', 'an event is longer than the client takes', { details }));
+        return;
+      }
+      this.credit -= sizeBytes;
+      from = to;
+    } while (from < count);
+    this.output.flushSoon();
+  }
+}
+
+function eventBytes(batch: WatchBatch, index: number): number {
+  const { record, previous } = batch.events[index]!;
+  const before = previous === undefined ? 0 : previous.key.length + previous.value.length;
+  return record.key.length + record.value.length + before + 64;
+}
+
+/** @throws KvError PROTOCOL */
+function openSnapshot(output: StreamOutput, requestId: number, reader: ByteReader): DoorStream {
+  const timeoutMs = reader.varint();
+  const creditBytes = reader.varint();
+  reader.expectEnd();
+  return new SnapshotFlow(output, requestId, creditBytes, callOptionsOf(timeoutMs, output));
+}
+
+/**
+ * Serves a SNAPSHOT on the TCP door: streams a header, then the portable snapshot and its trailer, under
+ * credit-based flow control.
+ *
+ * Invariants:
+ * - A chunk is fetched only when it can be sent. A slow client thus throttles the reads, and at most one
+ *   chunk is buffered.
+ * - The snapshot is released when the client disconnects or cancels.
+ */
+class SnapshotFlow implements DoorStream {
+  private readonly output: StreamOutput;
+  private readonly requestId: number;
+  private readonly call: CallOptions;
+  private credit: number;
+  private wake: (() => void) | undefined;
+  private ended = false;
+
+  constructor(output: StreamOutput, requestId: number, creditBytes: number, call: CallOptions) {
+    this.output = output;
+    this.requestId = requestId;
+    this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
+    this.call = call;
+  }
+
+  start(): void {
+    this.run().then(
+      () => this.end(undefined),
+      (error: unknown) => this.end(asKvError(error)),
+    );
+  }
+
+  grant(creditBytes: number): void {
+    this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
+    this.onDrain();
+  }
+
+  onDrain(): void {
+    if (this.mayContinue()) this.wakeSender();
+  }
+
+  end(error: KvError | undefined): void {
+    if (this.ended) return;
+    this.abandon();
+    if (error !== undefined) this.output.writeError(OPCODE.STREAM_END, this.requestId, error);
+    else endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
+    this.output.streamEnded(this.requestId);
+  }
+
+  abandon(): void {
+    this.ended = true;
+    this.wakeSender();
+  }
+
+  private async run(): Promise<void> {
+    const snapshot = await this.output.context.service.snapshot(this.call);
+    if (this.ended) return;
+    const { sizeBytes, chunks } = snapshot.withTrailer();
+    this.send((out) => writeSnapshotHead(out, { revision: snapshot.revision, sizeBytes }));
+    await this.waitUntilWritable();
+    if (this.ended) return;
+    const maxPartBytes = Math.max(1, this.output.maxFrameBytes >> 1);
+    for await (const chunk of chunks) {
+      for (let at = 0; at < chunk.length && !this.ended; at += maxPartBytes) {
+        this.send((out) => out.raw(chunk.subarray(at, at + maxPartBytes)));
+        await this.waitUntilWritable();
+      }
+      if (this.ended) return;
+    }
+  }
+
+  private send(write: (out: ByteWriter) => void): void {
+    if (this.ended) return;
+    const start = beginFrame(this.output.out, OPCODE.STREAM_DATA, this.requestId);
+    write(this.output.out);
+    const sizeBytes = this.output.endStreamFrame(start);
+    if (sizeBytes === undefined)
+      throw new KvError('FRAME_TOO_LARGE', 'a part of the snapshot is longer than the client takes');
+    this.credit -= sizeBytes;
+    this.output.flushSoon();
+  }
+
+  private mayContinue(): boolean {
+    return this.credit > 0 && this.output.hasRoom;
+  }
+
+  /** Resolves when the stream may send again or has ended. */
+  private async waitUntilWritable(): Promise<void> {
+    while (!this.ended && !this.mayContinue()) {
+      await new Promise<void>((resolve) => {
+        this.wake = resolve;
+      });
+    }
+  }
+
+  private wakeSender(): void {
+    const { wake } = this;
+    this.wake = undefined;
+    wake?.();
   }
 }

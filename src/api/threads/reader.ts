@@ -16,23 +16,31 @@ import { KeyBuffer } from '../../client/requests/key_buffer.ts';
 import { checkKey } from '../../client/requests/key_range.ts';
 import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
 import { checkRevision, checkTtl, checkValue } from '../../client/requests/operations.ts';
-import { TIMEOUT } from '../../client/requests/option_names.ts';
+import { SCAN_VIEW, SELECTION, TIMEOUT } from '../../client/requests/option_names.ts';
+import { readArguments, type ScanPlan, scanPlan } from '../../client/requests/ranges.ts';
 import { createStore } from '../../client/store.ts';
-import type { Key, KeyEntry, PutOptions, Store, Value } from '../../client/types/store_types.ts';
+import type {
+  Key,
+  KeyEntry,
+  KeySelection,
+  PutOptions,
+  ScanView,
+  Store,
+  Value,
+} from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../../foundation/record.ts';
+import { copyRecord, FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { MemtableReads } from '../../storage/memtable/memtable_reads.ts';
 import { SharedView } from '../../storage/shared/shared_view.ts';
 import { DEFER_TO_MAIN, TableReader } from '../../storage/tables/lookup/table_reader.ts';
 import { encodeCommand, encodePut } from '../../wire/commands/command_codec.ts';
 import { decodeResult } from '../../wire/commands/result_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
-import type { GetResponse } from '../../wire/messages/messages.ts';
-import { REQUEST, type ReaderHandle } from './mailbox.ts';
+import type { GetResponse, ScanPageRequest } from '../../wire/messages/messages.ts';
+import { REQUEST, type ReaderHandle, type ReaderLimits } from './mailbox.ts';
 import { MailboxChannel } from './mailbox_channel.ts';
 import { MailboxClient } from './mailbox_client.ts';
-import { type ReaderScanArguments, scanPages, toKeyEntry } from './reader_scan.ts';
 
 export interface ReaderPutOptions {
   /** The key expires this many milliseconds after the write. */
@@ -356,4 +364,77 @@ function recordOfMemtable(memtable: MemtableReads, handle: number, stored: Uint8
 
 function withCopiedKey(record: StoredRecord): StoredRecord {
   return { ...record, key: new Uint8Array(record.key) };
+}
+
+export interface ReaderScanOptions extends KeySelection, ScanView {}
+type ReaderScanArguments =
+  | [options?: ReaderScanOptions | Key | undefined]
+  | [prefix: Key, options: Omit<ReaderScanOptions, 'key' | 'prefix'>];
+
+const SCAN_OPTIONS = new KnownOptions<ReaderScanOptions>("a reader's scan", { ...SELECTION, ...SCAN_VIEW });
+const PAGE_RECORDS = 500;
+/** Sized so that a page fits the reply ring, unless individual values are large. */
+const PAGE_BYTES = 64 * 1024;
+
+/** Converts a record to a `KeyEntry` without copying. The caller must own the record's bytes. */
+function toKeyEntry(record: StoredRecord): KeyEntry {
+  const { value, createRevision, modRevision, version, expiresAtMs, lease } = record;
+  return {
+    key: record.key.subarray(1),
+    value,
+    createRevision,
+    modRevision,
+    version,
+    expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+    lease: lease === 0n ? undefined : lease,
+  };
+}
+
+/**
+ * Scans on a reader thread. Each page is fetched on demand with a blocking call to the store's thread.
+ *
+ * Invariant: all pages of a scan are read at the same revision.
+ *
+ * Returns a lazy scan iterator. Calls `revision` when iteration starts.
+ * @throws KvError immediately for invalid options, or during iteration if a read fails.
+ */
+function scanPages(
+  client: MailboxClient,
+  limits: ReaderLimits,
+  args: ReaderScanArguments,
+  revision: () => number,
+): IterableIterator<KeyEntry> {
+  const options = readArguments<ReaderScanOptions>(SCAN_OPTIONS, args, limits.strict);
+  return iterateEntries(client, limits.requestTimeoutMs, scanPlan(options, limits.maxKeyBytes), revision);
+}
+
+function* iterateEntries(
+  client: MailboxClient,
+  timeoutMs: number,
+  { range, reverse, keysOnly, limit, select, recordsToRead }: ScanPlan,
+  revision: () => number,
+): Generator<KeyEntry, void, undefined> {
+  if (range === undefined) return;
+  let left = limit;
+  let request: ScanPageRequest = {
+    ...range,
+    level: 'eventual',
+    minRevision: 0,
+    revision: revision(),
+    reverse,
+    keysOnly,
+    limit: 0,
+    maxBytes: PAGE_BYTES,
+  };
+  for (;;) {
+    const page = client.scan({ ...request, limit: Math.min(recordsToRead(left), PAGE_RECORDS) }, timeoutMs);
+    const records = select(page.records, left);
+    // Copy the key before the caller owns it.
+    const lastKey = page.records.at(-1)?.key;
+    const last = lastKey && new Uint8Array(lastKey);
+    for (const record of records) yield toKeyEntry(record);
+    left -= records.length;
+    if (!page.more || left === 0 || last === undefined) return;
+    request = reverse ? { ...request, end: last } : { ...request, start: keyAfter(last) };
+  }
 }

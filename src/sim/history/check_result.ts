@@ -1,7 +1,7 @@
 /** Result types of a linearizability check. */
 
 import type { Violation } from './search/violation.ts';
-import type { TxnAnomaly } from './transactions/txn_anomaly.ts';
+import type { TxnAnomaly } from './transactions/txn_graph.ts';
 
 export type Verdict = 'linearizable' | 'not linearizable' | 'undecided';
 

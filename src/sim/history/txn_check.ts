@@ -19,7 +19,7 @@ import { searchFrontier } from './search/frontier.ts';
 import { explainViolation } from './search/violation.ts';
 import { checkListAppend } from './transactions/list_append.ts';
 import { findDefiniteAnomalies } from './transactions/register_txn.ts';
-import type { TxnAnomaly } from './transactions/txn_anomaly.ts';
+import type { TxnAnomaly } from './transactions/txn_graph.ts';
 import { type Txn, transactionsOf, txnModel } from './transactions/txn_history.ts';
 
 /**

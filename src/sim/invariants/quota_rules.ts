@@ -11,7 +11,7 @@ import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
-import { forEachRecord } from './full_state.ts';
+import { forEachRecord } from './equal_state.ts';
 import type { Report } from './violation.ts';
 
 interface Usage {

@@ -3,6 +3,9 @@
  * entries. This catches the bug at its source, even if no loss follows.
  */
 import type { NodeId } from '../../raft/types.ts';
+import { ByteReader } from '../../wire/bytes/varint.ts';
+import { FRAME_RAFT } from '../../wire/peer_codec.ts';
+import { TYPE_NUMBERS } from '../../wire/raft_codec.ts';
 import type { Report } from './violation.ts';
 
 /** Tracks the entries that a node has acknowledged to a leader. */
@@ -59,4 +62,90 @@ export function checkAcknowledgedRetained(
     `node ${id} has acknowledged entries up to ${promisedTo} to the leader of term ${term}, and its log ends at ${lastIndex} in the same term`,
     { lastIndex, promisedTo, term },
   );
+}
+
+interface Progress {
+  readonly term: number;
+  readonly commitIndex: number;
+  readonly appliedIndex: number;
+  readonly revision: number;
+  readonly compactRevision: number;
+}
+
+const MONOTONIC_FIELDS = ['term', 'commitIndex', 'appliedIndex', 'revision', 'compactRevision'] as const;
+
+/**
+ * Checks that a running node's term, commit index, applied index and revisions never decrease, and that
+ * applied <= commit.
+ */
+export class MonotonicityCheck {
+  readonly #id: NodeId;
+  readonly #report: Report;
+  #last: Progress | undefined;
+
+  constructor(id: NodeId, report: Report) {
+    this.#id = id;
+    this.#report = report;
+  }
+
+  observe(now: Progress): void {
+    const last = this.#last;
+    this.#last = now;
+    if (now.appliedIndex > now.commitIndex) {
+      this.#report(
+        'applied before it was decided',
+        this.#id,
+        `node ${this.#id} has applied entry ${now.appliedIndex}, but knows entries to be decided up to ${now.commitIndex} only`,
+        { ...now },
+      );
+    }
+    if (last === undefined) return;
+    for (const name of MONOTONIC_FIELDS) {
+      if (now[name] >= last[name]) continue;
+      this.#report(
+        'progress',
+        this.#id,
+        `${name} of node ${this.#id} goes back from ${last[name]} to ${now[name]} while it runs`,
+        { name, from: last[name], to: now[name] },
+      );
+    }
+  }
+}
+
+/** The claim that a frame makes for its sender: a vote, leadership, or a durable log up to an index. */
+type FrameClaim =
+  | { readonly type: 'vote'; readonly from: number; readonly to: number; readonly term: number }
+  | { readonly type: 'leads'; readonly from: number; readonly term: number }
+  | { readonly type: 'holds'; readonly from: number; readonly term: number; readonly index: number };
+
+/**
+ * A minimal Raft frame parser for the invariant checks. It decodes as little as possible, because it sees
+ * every frame of every run.
+ *
+ *     payload := FRAME_RAFT version:u8 type:u8 from:varint to:varint term:varint …  (wire/raft_codec.ts)
+ *
+ * Returns the claim that a frame makes, or undefined if it makes none.
+ * REQUIRES: a node produced the frame, so it is well-formed.
+ */
+export function parseFrameClaim(payload: Uint8Array): FrameClaim | undefined {
+  if (payload[0] !== FRAME_RAFT) return undefined;
+  const type = payload[2];
+  switch (type) {
+    case TYPE_NUMBERS.voteRequest:
+    case TYPE_NUMBERS.voteResponse:
+    case TYPE_NUMBERS.appendRequest:
+    case TYPE_NUMBERS.appendResponse:
+    case TYPE_NUMBERS.heartbeatRequest:
+      break;
+    default:
+      return undefined;
+  }
+  const reader = new ByteReader(payload.subarray(3));
+  const from = reader.varint();
+  const to = reader.varint();
+  const term = reader.varint();
+  if (type === TYPE_NUMBERS.voteRequest) return { type: 'vote', from, to: from, term };
+  if (type === TYPE_NUMBERS.voteResponse) return reader.bool() ? { type: 'vote', from, to, term } : undefined;
+  if (type !== TYPE_NUMBERS.appendResponse) return { type: 'leads', from, term };
+  return reader.bool() ? undefined : { type: 'holds', from, term, index: reader.varint() };
 }

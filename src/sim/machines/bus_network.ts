@@ -16,13 +16,13 @@ import type { NodeId } from '../../raft/types.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 import { describeFrame } from '../timeline/frame_text.ts';
-import { linkKey } from './link_key.ts';
 import type { MessageBroker } from './message_broker.ts';
 import {
   type FrameObserver,
   HEALTHY,
   kindOfFrame,
   type LinkFault,
+  linkKey,
   type NodeNetwork,
   type NodeTransport,
 } from './node_network.ts';

@@ -9,17 +9,13 @@
  * broker is disconnected. Subscriptions survive reconnects. A client that exceeds its pending byte limit is
  * disconnected as a slow consumer. Messages are copied, so processes share no memory.
  */
-
 import { crc32 } from 'node:zlib';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../foundation/nats/bus.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
-import { linkKey } from './link_key.ts';
-import { HEALTHY, type LinkFault } from './node_network.ts';
-import { OrderedPipe } from './ordered_pipe.ts';
-import { Subscription } from './subscription.ts';
+import { HEALTHY, type LinkFault, linkKey } from './node_network.ts';
 
 export interface BrokerLimits {
   readonly maxPayloadBytes: number;
@@ -434,5 +430,79 @@ class BrokerBus implements Bus {
     for (const resolve of this.#flushing) resolve();
     this.#flushing.clear();
     for (const listener of [...this.#listeners]) listener(connection !== undefined);
+  }
+}
+
+interface PipeOptions {
+  readonly scheduler: Scheduler;
+  /** The receiving process, or undefined for a receiver that never pauses or crashes. */
+  readonly receiver: SimProcess | undefined;
+  readonly isStopped: () => boolean;
+  readonly delayMs: () => number;
+}
+
+/**
+ * One direction of a connection in virtual time. Messages arrive in order after a delay, and queue up while
+ * the pipe is stopped.
+ *
+ * Invariant: a new message never overtakes a queued one.
+ */
+class OrderedPipe {
+  readonly #options: PipeOptions;
+  #inFlight: (() => void)[] = [];
+  /** Arrivals that came due while the pipe was stopped. */
+  #overdue = 0;
+  #lastArrivalMs = 0;
+
+  constructor(options: PipeOptions) {
+    this.#options = options;
+  }
+
+  send(arrive: () => void): void {
+    const { scheduler, receiver, delayMs } = this.#options;
+    this.#inFlight.push(arrive);
+    this.#lastArrivalMs = Math.max(scheduler.nowMs + delayMs(), this.#lastArrivalMs);
+    scheduler.at(this.#lastArrivalMs, this.#arrive, receiver);
+  }
+
+  /** Delivers overdue messages. Call this once the pipe is no longer stopped. */
+  resume(): void {
+    const overdue = this.#overdue;
+    this.#overdue = 0;
+    const { scheduler, receiver } = this.#options;
+    for (let i = 0; i < overdue; i++) scheduler.after(0, this.#arrive, receiver);
+  }
+
+  /** Drops all messages in flight. */
+  clear(): void {
+    this.#inFlight = [];
+  }
+
+  readonly #arrive = (): void => {
+    if (this.#options.isStopped()) this.#overdue++;
+    else this.#inFlight.shift()?.();
+  };
+}
+
+/**
+ * A subscription at the simulated broker: a subject, which may contain wildcards, and an optional queue
+ * group.
+ */
+class Subscription {
+  readonly receive: (message: BusMessage) => void;
+  readonly queue: string | undefined;
+  readonly #tokens: readonly string[];
+
+  constructor(subject: string, receive: (message: BusMessage) => void, queue: string | undefined) {
+    this.#tokens = subject.split('.');
+    this.receive = receive;
+    this.queue = queue;
+  }
+
+  /** `*` matches one token. A trailing `>` matches one or more. */
+  matches(subject: readonly string[]): boolean {
+    const own = this.#tokens;
+    if (own.at(-1) === '>' ? subject.length < own.length : subject.length !== own.length) return false;
+    return own.every((token, i) => token === '*' || token === '>' || token === subject[i]);
   }
 }

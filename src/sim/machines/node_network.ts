@@ -59,3 +59,6 @@ export interface NodeNetwork {
 export function kindOfFrame(payload: Uint8Array): string {
   return payload[0] === FRAME_RAFT ? 'raft' : 'rpc';
 }
+
+/** The map key of a directed link. */
+export const linkKey = (from: number | string, to: number | string): string => `${from}>${to}`;

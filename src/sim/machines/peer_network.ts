@@ -21,12 +21,12 @@ import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 import { describeFrame } from '../timeline/frame_text.ts';
-import { linkKey } from './link_key.ts';
 import {
   type FrameObserver,
   HEALTHY,
   kindOfFrame,
   type LinkFault,
+  linkKey,
   type NodeNetwork,
   type NodeTransport,
 } from './node_network.ts';

@@ -1,7 +1,7 @@
 /** Opens a server's doors: the shared client port, the dedicated etcd port, and the NATS subjects. */
 
 import { ClientTraffic } from '../../api/client_traffic.ts';
-import { ConnectionCounts } from '../../api/connection_counts.ts';
+import { ConnectionCounts } from '../../api/connection_limits.ts';
 import { EtcdDoor } from '../../api/grpc/door.ts';
 import type { HttpHandler } from '../../api/http/exchange.ts';
 import { http1Server } from '../../api/http/http1.ts';

@@ -9,8 +9,8 @@
 
 import { isPlainEndpoint, stripPlainScheme } from '../../../transports/connector.ts';
 import { REPLACED } from '../../../transports/peer_connection.ts';
-import { FIRST_PROBE_ID } from '../../../transports/probe.ts';
-import type { PeerEvent } from '../../../transports/stream_options.ts';
+import { FIRST_PROBE_ID } from '../../../transports/peer_handshake.ts';
+import type { PeerEvent } from '../../../transports/stream_transport.ts';
 import { ERROR_CODES } from '../../foundation/errors.ts';
 import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';

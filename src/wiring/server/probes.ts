@@ -9,8 +9,7 @@
 import type { HttpHandler, HttpResponse, IncomingRequest } from '../../api/http/exchange.ts';
 import { http1Server } from '../../api/http/http1.ts';
 import { NodeLifecycle } from '../../api/probes/node_lifecycle.ts';
-import { probePage } from '../../api/probes/probe_pages.ts';
-import { PROBED_KEY } from '../../api/probes/read_check.ts';
+import { PROBED_KEY, probePage } from '../../api/probes/probe_pages.ts';
 import { RequestBudget } from '../../api/request_budget.ts';
 import { RequestIds } from '../../api/request_contexts.ts';
 import { ResponseBudget } from '../../api/response_budget.ts';

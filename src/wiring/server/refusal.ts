@@ -3,8 +3,7 @@
  * protocol.
  */
 import { ByteOutput } from '../../api/http2/byte_output.ts';
-import { writeGoAway, writeSettings } from '../../api/http2/frames.ts';
-import { REASON } from '../../api/http2/http2_error.ts';
+import { REASON, writeGoAway, writeSettings } from '../../api/http2/frames.ts';
 import type { KvError } from '../../foundation/errors.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';

@@ -3,8 +3,8 @@
  * parameters become fields.
  */
 import { createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
-import { ROUTE_BY_CALL } from '../../../src/api/nats/json_routes.ts';
-import { RouteTable } from '../../../src/api/rest/routing/route_table.ts';
+import { ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
+import { RouteTable } from '../../../src/api/rest/routing/route.ts';
 import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
 
 export type Fetch = (

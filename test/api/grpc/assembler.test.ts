@@ -2,7 +2,7 @@
 import { gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { MessageAssembler } from '../../../src/api/grpc/message_assembler.ts';
+import { MessageAssembler } from '../../../src/api/grpc/grpc_call.ts';
 import { CODE, encodeMessage, GrpcError, timeoutMsOf } from '../../../src/api/grpc/status.ts';
 import { RequestBudget } from '../../../src/api/request_budget.ts';
 import { test } from '../../suite.ts';

@@ -1,7 +1,7 @@
 /** Tests that `parseExactJson` keeps every digit of large integers and otherwise matches `JSON.parse`. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { parseExactJson } from '../../../src/api/grpc/gateway/exact_json.ts';
+import { parseExactJson } from '../../../src/api/grpc/gateway.ts';
 import { test } from '../../suite.ts';
 
 test('numbers of 64 bits come as strings', () => {

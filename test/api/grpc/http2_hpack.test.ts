@@ -2,10 +2,13 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
-import { HeaderDecoder } from '../../../src/api/http2/hpack/decoder.ts';
-import { HeaderEncoder } from '../../../src/api/http2/hpack/encoder.ts';
-import { decodeHuffman, maxDecodedBytes } from '../../../src/api/http2/hpack/huffman.ts';
-import { Http2Error } from '../../../src/api/http2/http2_error.ts';
+import { Http2Error } from '../../../src/api/http2/frames.ts';
+import {
+  decodeHuffman,
+  HeaderDecoder,
+  HeaderEncoder,
+  maxDecodedBytes,
+} from '../../../src/api/http2/hpack.ts';
 import { test } from '../../suite.ts';
 
 const LIMITS = { maxTableBytes: 4096, maxListBytes: 16 * 1024 };

@@ -1,7 +1,7 @@
 /** A streamed range announces exactly the bytes that it sends. */
 import * as assert from 'uvu/assert';
 import { RangeResponse, ResponseHeader } from '../../../src/api/grpc/messages/kv.ts';
-import { LongRange } from '../../../src/api/grpc/services/kv/long_range.ts';
+import { LongRange } from '../../../src/api/grpc/services/kv_methods.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import type { Service } from '../../../src/service/service.ts';

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { toGrpcError } from '../../../src/api/grpc/etcd_errors.ts';
 import { PutRequest, PutResponse, RangeRequest, RangeResponse } from '../../../src/api/grpc/messages/kv.ts';
 import { type CallContext, type Method, unary } from '../../../src/api/grpc/method.ts';
-import { retryingService } from '../../../src/api/grpc/services/context/retry_without_leader.ts';
+import { retryingService } from '../../../src/api/grpc/services/retry_without_leader.ts';
 import { LazySignal } from '../../../src/api/lazy_signal.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { Ports } from '../../../src/foundation/ports.ts';

@@ -1,8 +1,8 @@
 /** Tests how NATS streams stay open or end as virtual time advances. */
 import * as assert from 'uvu/assert';
-import type { MessageStream } from '../../../src/api/nats/replies/message_stream.ts';
-import { MessageStreams } from '../../../src/api/nats/replies/message_streams.ts';
-import { ResponseOutput } from '../../../src/api/nats/replies/response_output.ts';
+import type { MessageStream } from '../../../src/api/nats/message_streams.ts';
+import { MessageStreams } from '../../../src/api/nats/message_streams.ts';
+import { ResponseOutput } from '../../../src/api/nats/responses.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import type { KvError } from '../../../src/foundation/errors.ts';
 import type { BusMessage, BusSubscription } from '../../../src/foundation/nats/bus.ts';

@@ -1,6 +1,6 @@
 /** Sends requests to the REST routes and the JSON gateway of a world, without sockets. */
 
-import { gateway } from '../../../src/api/grpc/gateway/gateway.ts';
+import { gateway } from '../../../src/api/grpc/gateway.ts';
 import { etcdMethods } from '../../../src/api/grpc/services/methods.ts';
 import { type HttpResponse, splitUrl } from '../../../src/api/http/exchange.ts';
 import { restDoor } from '../../../src/api/rest/rest_door.ts';

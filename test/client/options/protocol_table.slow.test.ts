@@ -3,9 +3,8 @@
  * name has an effect, is refused, or is warned of. The routes come from the servers' own tables.
  */
 import * as assert from 'uvu/assert';
-import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway/paths.ts';
-import { jsonRequest } from '../../../src/api/nats/json_request.ts';
-import { ROUTE_BY_CALL } from '../../../src/api/nats/json_routes.ts';
+import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway.ts';
+import { jsonRequest, ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
 import type { Route } from '../../../src/api/rest/routing/route.ts';
 import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';

@@ -15,7 +15,7 @@ import {
   ResponseHeaders,
   storedEndOf,
   toEtcdRangeEnd,
-} from './context/etcd_context.ts';
+} from './etcd_context.ts';
 
 /** Indexed by etcd's Permission.Type value. */
 const PERMISSION_KINDS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];

@@ -23,7 +23,7 @@ import {
   MemberUpdateResponse,
 } from '../messages/cluster.ts';
 import { type CallContext, type ServiceTable, unary } from '../method.ts';
-import { callOptionsOf, type EtcdContext, ResponseHeaders } from './context/etcd_context.ts';
+import { callOptionsOf, type EtcdContext, ResponseHeaders } from './etcd_context.ts';
 
 export function clusterService({ service }: EtcdContext): ServiceTable {
   const headers = new ResponseHeaders(service);

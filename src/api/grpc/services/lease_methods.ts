@@ -30,9 +30,8 @@ import {
   streaming,
   unary,
 } from '../method.ts';
-import { callOptionsOf, type EtcdContext, ResponseHeaders } from './context/etcd_context.ts';
-import { LeaderCheck } from './context/leader_check.ts';
-import { retryInStream } from './context/retry_without_leader.ts';
+import { callOptionsOf, type EtcdContext, LeaderCheck, ResponseHeaders } from './etcd_context.ts';
+import { retryInStream } from './retry_without_leader.ts';
 
 const MAX_TTL_SECONDS = 9_000_000_000;
 /** A shorter lease could expire before its holder receives the grant. */

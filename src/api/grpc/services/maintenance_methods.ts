@@ -1,6 +1,8 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
 import type { Alarm } from '../../../kv/model/maintenance_command.ts';
+import type { SnapshotStream } from '../../../service/service.ts';
 import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
+import { BackpressureGate } from '../../backpressure_gate.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
   AlarmAction,
@@ -18,14 +20,28 @@ import {
   HashResponse,
   MoveLeaderRequest,
   MoveLeaderResponse,
+  SnapshotRequest,
+  SnapshotResponse,
   StatusRequest,
   StatusResponse,
 } from '../messages/cluster.ts';
-import { type ServiceTable, type UnaryMethod, unary } from '../method.ts';
+import {
+  type ServiceTable,
+  type StreamCall,
+  type StreamHandler,
+  type StreamMethod,
+  streaming,
+  type UnaryMethod,
+  unary,
+} from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { callOptionsOf, type EtcdContext, ResponseHeaders } from './context/etcd_context.ts';
-import { ETCD_VERSION } from './context/etcd_version.ts';
-import { snapshotMethod } from './snapshot_method.ts';
+import {
+  callOptionsOf,
+  ETCD_VERSION,
+  type EtcdContext,
+  ResponseHeaders,
+  resolveCallOptions,
+} from './etcd_context.ts';
 
 export function maintenanceService(context: EtcdContext): ServiceTable {
   return {
@@ -126,4 +142,73 @@ function toAlarmType(alarm: number): Alarm['type'] {
 /** Truncates Kvorum's hash to its first 32 bits, the size of etcd's hashes. */
 function shortHash({ hash }: KeyHash): number {
   return Number.parseInt(hash.slice(0, 8), 16);
+}
+
+function snapshotMethod(context: EtcdContext): StreamMethod {
+  return streaming(
+    'Snapshot',
+    SnapshotRequest,
+    SnapshotResponse,
+    false,
+    (call) => new SnapshotCall(context, call),
+  );
+}
+
+/**
+ * etcd's Maintenance.Snapshot: streams a portable snapshot (docs/formats/snapshot.md), followed by the
+ * checksum that etcd clients expect.
+ *
+ * Invariants:
+ * - A slow client applies backpressure, so at most one chunk is waiting to be sent.
+ * - The snapshot is released when the call ends.
+ */
+class SnapshotCall implements StreamHandler<object> {
+  readonly #context: EtcdContext;
+  readonly #call: StreamCall<ReturnType<typeof SnapshotResponse.create>>;
+  #closed = false;
+  readonly #turnstile = new BackpressureGate();
+
+  constructor(context: EtcdContext, call: StreamCall<ReturnType<typeof SnapshotResponse.create>>) {
+    this.#context = context;
+    this.#call = call;
+  }
+
+  message(): void {
+    const { service } = this.#context;
+    Promise.resolve(resolveCallOptions(service, this.#call.context))
+      .then((options) => service.snapshot(options))
+      .then((snapshot) => this.#send(snapshot))
+      .then(
+        () => {
+          if (!this.#closed) this.#call.end();
+        },
+        (error: unknown) => {
+          if (!this.#closed) this.#call.end(error);
+        },
+      );
+  }
+
+  onHalfClose(): void {}
+
+  onClose(): void {
+    this.#closed = true;
+    this.#turnstile.open();
+  }
+
+  onDrain(): void {
+    this.#turnstile.open();
+  }
+
+  async #send(snapshot: SnapshotStream): Promise<void> {
+    const { sizeBytes, chunks } = snapshot.withTrailer();
+    const header = new ResponseHeaders(this.#context.service).header(snapshot.revision);
+    let left = sizeBytes;
+    for await (const blob of chunks) {
+      await this.#turnstile.until(() => this.#closed || this.#call.hasRoom);
+      // Leaving the loop closes the snapshot's file.
+      if (this.#closed) return;
+      left -= blob.length;
+      this.#call.send({ header, remaining_bytes: left, blob });
+    }
+  }
 }

@@ -3,17 +3,16 @@ import type { Ports } from '../../../foundation/ports.ts';
 import type { Method, ServiceTable } from '../method.ts';
 import { authService } from './auth_methods.ts';
 import { clusterService } from './cluster_methods.ts';
-import { withCallerIdentity } from './context/caller_identity.ts';
-import type { EtcdContext } from './context/etcd_context.ts';
-import { retryingService } from './context/retry_without_leader.ts';
-import { electionService } from './election_methods.ts';
+import type { EtcdContext } from './etcd_context.ts';
+import { withCallerIdentity } from './etcd_context.ts';
 import { healthService } from './health_methods.ts';
-import { kvService } from './kv/kv_methods.ts';
+import { kvService } from './kv_methods.ts';
 import { leaseService } from './lease_methods.ts';
-import { lockService } from './lock_methods.ts';
+import { electionService, lockService } from './lock_methods.ts';
 import { maintenanceService } from './maintenance_methods.ts';
 import { reflectionServices } from './reflection_methods.ts';
-import { watchService } from './watch/watch_methods.ts';
+import { retryingService } from './retry_without_leader.ts';
+import { watchService } from './watch_methods.ts';
 
 export function etcdServices(context: EtcdContext, ports: Ports): ServiceTable[] {
   const identified = (service: ServiceTable): ServiceTable => withCallerIdentity(service, context.service);

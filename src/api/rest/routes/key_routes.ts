@@ -2,15 +2,16 @@
  * REST routes for single keys, under `/v1/kv`. The body is the raw value. A `GET` without a key in the path
  * or query lists keys.
  */
+import * as z from 'zod';
 import { KvError } from '../../../foundation/errors.ts';
-import type { StoredRecord } from '../../../foundation/record.ts';
+import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
+import type { CallOptions } from '../../../service/service.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
 import { keyReused, write } from '../../write.ts';
-import { prefersJson } from '../routing/accept.ts';
-import { Entry, WriteResponse } from '../routing/components.ts';
+import { component, Entry, entryJson, flag, revision, WriteResponse } from '../routing/components.ts';
 import {
   CONDITIONS,
   type Conditions,
@@ -21,15 +22,18 @@ import {
   preconditionFailed,
   type WriteCondition,
 } from '../routing/entity_tag.ts';
-import { entryJson } from '../routing/entry_json.ts';
 import {
   duration,
   KEY_IN_QUERY,
+  type KeyRange,
   keyInPath,
   leaseId,
+  RANGE_QUERY,
   READ_QUERY,
+  rangeOf,
   readOptionsOf,
   singleKeyOf,
+  wholeNumber,
 } from '../routing/parameters.ts';
 import { REVISION_HEADER } from '../routing/problem.ts';
 import {
@@ -37,13 +41,95 @@ import {
   JSON_TYPE,
   jsonRoute,
   type Method,
+  notAllowed,
   type ParsedParams,
   type Route,
+  type RouteDependencies,
   type RoutedRequest,
   route,
 } from '../routing/route.ts';
-import { notAllowed } from '../routing/route_table.ts';
-import { PAGE_QUERY, Page, readPage } from './key_page.ts';
+
+const PAGE_RECORDS = 1_000;
+const PAGE_BYTES = 1024 * 1024;
+
+const PAGE_QUERY = {
+  ...RANGE_QUERY,
+  ...READ_QUERY,
+  limit: wholeNumber.optional().describe(`Entries of a page, at most ${PAGE_RECORDS}.`),
+  reverse: flag,
+  keysOnly: flag,
+  cursor: z.string().optional().describe('That of the page before.'),
+};
+
+const Page = component(
+  'Page',
+  z.object({
+    revision: revision.describe('The one that all pages show.'),
+    entries: z.array(Entry),
+    cursor: z.string().optional().describe('Gives the next page; missing on the last.'),
+  }),
+);
+
+/**
+ * Paginated key listing: `GET /v1/kv?prefix=...`.
+ *
+ * Invariant: all pages of a listing are read at the same revision, which the cursor carries.
+ *
+ * Returns a `Page` as JSON. It fits the door's limit unless a single entry is too long.
+ */
+async function readPage(
+  { service, maxBodyBytes }: RouteDependencies,
+  query: ParsedParams<typeof PAGE_QUERY>,
+  options: CallOptions,
+): Promise<string> {
+  const { reverse = false, keysOnly = false, cursor } = query;
+  const limit = Math.min(query.limit || PAGE_RECORDS, PAGE_RECORDS);
+  const from = cursor === undefined ? undefined : parseCursor(cursor);
+  if (from !== undefined && query.revision && query.revision !== from.revision)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `revision is ${query.revision}, but the cursor is of ${from.revision}`,
+    );
+  const range = remainingRange(rangeOf(query), from?.key, reverse);
+  const read = from === undefined ? readOptionsOf(query) : pinned(from.revision);
+  const limitBytes = maxBodyBytes?.();
+  const page = await service.scan(
+    { ...range, ...read, reverse, keysOnly, limit, maxBytes: Math.min(PAGE_BYTES, limitBytes ?? PAGE_BYTES) },
+    options,
+  );
+  const entries = page.records.map((record) => entryJson(record, keysOnly));
+  for (let more = page.more; ; more = true) {
+    const last = page.records[entries.length - 1];
+    const next = more && last !== undefined ? { cursor: `${page.revision}.${base64Of(last.key)}` } : {};
+    const json = JSON.stringify({ revision: page.revision, entries, ...next } satisfies z.input<typeof Page>);
+    const fraction = limitBytes === undefined ? 1 : limitBytes / Buffer.byteLength(json);
+    if (fraction >= 1 || entries.length <= 1) return json;
+    // Drop at least a tenth, so that few rounds are needed when the large entries come first.
+    entries.length = Math.max(1, Math.floor(entries.length * Math.min(fraction, 0.9)));
+  }
+}
+
+const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url');
+
+/** Returns the part of the range that remains after the previous page's last key. */
+function remainingRange({ start, end }: KeyRange, last: Uint8Array | undefined, reverse: boolean): KeyRange {
+  if (last === undefined) return { start, end };
+  if (compareKeys(last, start) < 0 || compareKeys(last, end) >= 0)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'the cursor is of another range: repeat the bounds of the first page',
+    );
+  return reverse ? { start, end: last } : { start: keyAfter(last), end };
+}
+
+const pinned = (revision: number) => ({ level: 'sequential', minRevision: revision, revision }) as const;
+
+function parseCursor(text: string): { readonly revision: number; readonly key: Uint8Array } {
+  const [, revision, key] = /^(\d{1,15})\.([\w-]+)$/.exec(text) ?? [];
+  if (revision === undefined || key === undefined)
+    throw new KvError('INVALID_ARGUMENT', 'the cursor is none that this store gave');
+  return { revision: Number(revision), key: Buffer.from(key, 'base64url') };
+}
 
 const KV_PATH = '/v1/kv';
 const LIST_PARAMETERS = Object.keys(PAGE_QUERY).filter((name) => !(name in READ_QUERY));
@@ -259,3 +345,21 @@ function headersOf(record: StoredRecord, revision: number): HttpHeaders {
 
 const keyNotFound = (revision: number): KvError =>
   new KvError('NOT_FOUND', 'there is no such key', { details: { revision } });
+
+const WEIGHT = /;\s*q=([\d.]+)/;
+
+/**
+ * Chooses between a key's bytes and its JSON by the `Accept` header (RFC 9110, section 12.5.1).
+ *
+ * On equal weights, JSON wins only if the header names it.
+ */
+function prefersJson(accept: string | undefined): boolean {
+  if (accept === undefined || accept === '*/*') return false;
+  const weights = new Map<string | undefined, number>();
+  for (const range of accept.toLowerCase().split(','))
+    weights.set(range.split(';')[0]?.trim(), Number(WEIGHT.exec(range)?.[1] ?? 1));
+  const others = weights.get('application/*') ?? weights.get('*/*') ?? 0;
+  const json = weights.get(JSON_TYPE);
+  const bytes = weights.get(BYTES_TYPE) ?? others;
+  return json === undefined ? others > bytes : json > 0 && json >= bytes;
+}

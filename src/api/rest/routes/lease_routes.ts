@@ -4,8 +4,15 @@ import { KvError } from '../../../foundation/errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { write } from '../../write.ts';
-import { component, count, KeyName, leaseText, revision, WriteResponse } from '../routing/components.ts';
-import { keyJson } from '../routing/entry_json.ts';
+import {
+  component,
+  count,
+  KeyName,
+  keyJson,
+  leaseText,
+  revision,
+  WriteResponse,
+} from '../routing/components.ts';
 import { duration, leaseId } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 

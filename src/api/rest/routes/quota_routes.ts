@@ -4,8 +4,7 @@
 import * as z from 'zod';
 import { KvError } from '../../../foundation/errors.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
-import { component, count, encoding, revision, WriteResponse } from '../routing/components.ts';
-import { keyJson } from '../routing/entry_json.ts';
+import { component, count, encoding, keyJson, revision, WriteResponse } from '../routing/components.ts';
 import { bytesOf, RANGE_QUERY, wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type ParsedParams, type Route } from '../routing/route.ts';
 

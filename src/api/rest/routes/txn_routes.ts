@@ -1,15 +1,190 @@
 /**
- * REST routes for atomic writes: `POST /v1/txn`, and the unconditional `POST /v1/batch`. txn_schema.ts
- * defines their JSON.
+ * REST routes for atomic writes: `POST /v1/txn`, and the unconditional `POST /v1/batch`. Their JSON has the
+ * same shape as the arguments of `store.txn` and `store.batch`.
+ *
+ * A string is base64 if its companion field (`keyEncoding`, `valueEncoding`, ...) says so. Lease ids are
+ * hexadecimal. Unknown fields pass the schemas, because the client library's validation
+ * (client/requests/txn_form.ts) checks field names and combinations later.
  */
+import * as z from 'zod';
 import { KnownOptions } from '../../../client/requests/known_options.ts';
 import { BYTES, batchOperations } from '../../../client/requests/operations.ts';
 import { txnBody } from '../../../client/requests/txn_form.ts';
+import type { BatchOperation, TxnOperation, TxnRequest } from '../../../client/types/store_types.ts';
 import type { OperationResult, TxnBody } from '../../../kv/model/command.ts';
+import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
+import { decodeBase64 } from '../../base64.ts';
 import { write } from '../../write.ts';
-import { entryJson } from '../routing/entry_json.ts';
+import { component, count, Entry, encoding, entryJson, revision } from '../routing/components.ts';
+import { leaseId } from '../routing/parameters.ts';
 import { jsonRoute, type Route, type RoutedRequest } from '../routing/route.ts';
-import { Batch, type ResultJson, Txn, TxnResponseSchema } from '../routing/txn_schema.ts';
+
+const ENCODED_FIELDS = ['key', 'value', 'prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'].map(
+  (name) => [name, `${name}Encoding`] as const,
+);
+const RELATIONS = ['=', '!=', '>', '<'] as const;
+
+const text = z.string().optional();
+const flag = z.boolean().optional();
+const number = count.optional();
+const ttlMs = count.describe('Milliseconds; 0: never expires.');
+const KEY = { key: z.string(), keyEncoding: encoding };
+const PREVIOUS = { prevKv: flag.describe('Shows what was there before.') };
+const SELECTION = {
+  ...{
+    key: text,
+    keyEncoding: encoding,
+    prefix: text,
+    prefixEncoding: encoding,
+    start: text,
+    startEncoding: encoding,
+    end: text,
+    endEncoding: encoding,
+  },
+  ...{ gte: text, gteEncoding: encoding, gt: text, gtEncoding: encoding },
+  ...{ lt: text, ltEncoding: encoding, lte: text, lteEncoding: encoding },
+};
+
+const PLAIN_PUT = {
+  ...{ type: z.literal('put'), ...KEY },
+  ...{ value: text, valueEncoding: encoding, ttlMs: ttlMs.optional(), lease: leaseId.optional() },
+};
+const PLAIN_DELETE = { type: z.literal('delete'), ...KEY };
+const nested = z.array(z.lazy(() => Operation));
+
+const Compare = component(
+  'Compare',
+  z
+    .looseObject({
+      ...{
+        key: text,
+        keyEncoding: encoding,
+        end: text,
+        endEncoding: encoding,
+        prefix: text,
+        prefixEncoding: encoding,
+      },
+      op: z.enum(RELATIONS).optional().describe('Default: ='),
+      is: z.enum(RELATIONS).optional().meta({ deprecated: true, description: 'Use op.' }),
+      ...{ value: text, valueEncoding: encoding, exists: flag },
+      ...{ version: number, modRevision: number, createRevision: number },
+      lease: z.string().transform(comparedLease).optional().describe('Hexadecimal; 0: none.'),
+    })
+    .transform(decodeBase64Fields)
+    .describe('Names keys, and one of value, exists, version, modRevision, createRevision and lease.'),
+);
+const TXN = { compare: z.array(Compare).optional(), then: nested, else: nested.optional() };
+
+const Operation: z.ZodType<TxnOperation> = component(
+  'Operation',
+  z
+    .discriminatedUnion(
+      'type',
+      [
+        z.looseObject({ ...PLAIN_PUT, ...PREVIOUS, ignoreValue: flag, ignoreLease: flag }),
+        z.looseObject({ ...PLAIN_DELETE, ...PREVIOUS }),
+        z.looseObject({ type: z.literal('deleteRange'), ...SELECTION, ...PREVIOUS }),
+        z.looseObject({ type: z.literal('get'), ...KEY, revision: number }),
+        z.looseObject({
+          ...{ type: z.literal('range'), ...SELECTION, revision: number },
+          ...{
+            limit: number,
+            reverse: flag,
+            keysOnly: flag,
+            withTotal: flag,
+            counted: flag.meta({ deprecated: true }),
+            countOnly: flag,
+          },
+          sortTarget: z.enum(['key', 'version', 'createRevision', 'modRevision', 'value']).optional(),
+          sortOrder: z.enum(['ascend', 'descend']).optional(),
+          ...{ minModRevision: number, maxModRevision: number },
+          ...{ minCreateRevision: number, maxCreateRevision: number },
+        }),
+        z.looseObject({ type: z.literal('touch'), ...KEY, ttlMs }),
+        z.looseObject({ type: z.literal('txn'), ...TXN }),
+      ],
+      { error: 'put, delete, deleteRange, get, range, touch, txn' },
+    )
+    .transform((input) => decodeBase64Fields(input) as TxnOperation),
+);
+
+const Txn = component(
+  'Txn',
+  z.looseObject(TXN).transform((input) => input as TxnRequest),
+);
+
+const Batch = component(
+  'Batch',
+  z.looseObject({
+    operations: z.array(
+      z
+        .discriminatedUnion('type', [z.looseObject(PLAIN_PUT), z.looseObject(PLAIN_DELETE)], {
+          error: 'put, delete',
+        })
+        .transform((input) => decodeBase64Fields(input) as BatchOperation),
+    ),
+  }),
+);
+
+/**
+ * Decodes the base64 fields to bytes and removes their encoding markers.
+ * @throws KvError INVALID_ARGUMENT
+ */
+function decodeBase64Fields(input: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
+  const fields = { ...input };
+  for (const [name, marker] of ENCODED_FIELDS) {
+    if (input[marker] !== 'base64') continue;
+    const value = input[name];
+    delete fields[marker];
+    if (typeof value === 'string') fields[name] = decodeBase64(name, value);
+  }
+  return fields;
+}
+
+function comparedLease(input: string, context: z.RefinementCtx): bigint {
+  const lease = leaseFromText(input);
+  if (lease !== undefined) return lease;
+  context.addIssue('up to 16 hexadecimal digits');
+  return z.NEVER;
+}
+
+const PutResult = z.object({ type: z.literal('put'), previous: Entry.optional() });
+const DeleteResult = z.object({
+  type: z.literal('delete'),
+  deleted: count,
+  previous: z.array(Entry).optional(),
+});
+const TouchResult = z.object({ type: z.literal('touch'), found: z.boolean() });
+const RangeResult = z.object({ type: z.literal('range'), entries: z.array(Entry), more: z.boolean(), count });
+type ResultJson =
+  | z.input<typeof PutResult | typeof DeleteResult | typeof TouchResult | typeof RangeResult>
+  | { type: 'txn'; succeeded: boolean; results: ResultJson[] };
+
+const Result: z.ZodType<ResultJson, ResultJson> = component(
+  'OperationResult',
+  z.discriminatedUnion('type', [
+    PutResult,
+    DeleteResult,
+    TouchResult,
+    RangeResult,
+    z.object({
+      type: z.literal('txn'),
+      succeeded: z.boolean(),
+      get results() {
+        return z.array(Result);
+      },
+    }),
+  ]),
+);
+
+const TxnResponseSchema = component(
+  'TxnAnswer',
+  z.object({
+    revision,
+    succeeded: z.boolean().describe('Whether all comparisons held: `then` was run, not `else`.'),
+    results: z.array(Result).describe('One for each operation that was run.'),
+  }),
+);
 
 const BATCH_FIELDS = new KnownOptions('batch', ['operations']);
 

@@ -16,8 +16,7 @@ import type { CallOptions, Service, WatchHandle } from '../../../service/service
 import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
 import type { HttpBodyStream, HttpResponse } from '../../http/exchange.ts';
 import { splitByRevision } from '../../watch_batches.ts';
-import { flag } from '../routing/components.ts';
-import { eventJson } from '../routing/entry_json.ts';
+import { eventJson, flag } from '../routing/components.ts';
 import { KEY_IN_QUERY, RANGE_QUERY, rangeOf, singleKeyOf, wholeNumber } from '../routing/parameters.ts';
 import { HttpProblem, problemOf } from '../routing/problem.ts';
 import { type ParsedParams, type Route, type RoutedRequest, route } from '../routing/route.ts';

@@ -1,7 +1,7 @@
 /** Formats errors as `application/problem+json` (RFC 9457), with the Kvorum error code and retry hints. */
 import { type ErrorCode, KvError, messageOf, shortened } from '../../../foundation/errors.ts';
 import type { HttpHeaders, HttpResponse } from '../../http/exchange.ts';
-import { PROBLEM_TYPE } from '../../http/size_limits.ts';
+import { PROBLEM_TYPE } from '../../http/request_limits.ts';
 
 /** Header with the store's revision on the responding node. */
 export const REVISION_HEADER = 'kvorum-revision';

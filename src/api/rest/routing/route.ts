@@ -6,8 +6,10 @@
  */
 import * as z from 'zod';
 import type { Counters } from '../../../client/increment.ts';
+import { KnownOptions } from '../../../client/requests/known_options.ts';
 import type { StoreLimits } from '../../../client/requests/operations.ts';
-import { KvError } from '../../../foundation/errors.ts';
+import { invalidArgument, KvError } from '../../../foundation/errors.ts';
+import { isObject } from '../../../foundation/is_object.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
@@ -15,10 +17,12 @@ import type { Limits } from '../../../foundation/settings/config.ts';
 import type { WriteId } from '../../../kv/model/command.ts';
 import type { DoorName } from '../../../service/caller.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
+import { writeIdOf } from '../../../service/write_key.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import { flag } from './components.ts';
 import { jsonBody } from './json_body.ts';
-import { UnreadInput } from './unread_input.ts';
+import { HttpProblem } from './problem.ts';
 
 export const JSON_TYPE = 'application/json';
 export const BYTES_TYPE = 'application/octet-stream';
@@ -57,7 +61,7 @@ export interface RoutedRequest {
   readonly id: WriteId;
 }
 
-export interface Call<Path, Query, Headers, Body> extends Omit<RoutedRequest, 'path'> {
+interface Call<Path, Query, Headers, Body> extends Omit<RoutedRequest, 'path'> {
   readonly path: ParsedParams<Path>;
   readonly query: ParsedParams<Query>;
   readonly headers: ParsedParams<Headers>;
@@ -205,4 +209,153 @@ export function parseParams<S extends Shape>(
 
 function missingParamMessage(name: string, schema: z.ZodType): string {
   return `the request needs ?${name}=${schema.meta()?.['example'] ?? '...'}`;
+}
+
+/** Path parameters that may contain slashes. */
+const MULTI_SEGMENT_PARAMETERS: ReadonlySet<string> = new Set(['key', 'name']);
+
+interface PathRoutes {
+  readonly pattern: RegExp;
+  readonly names: readonly string[];
+  readonly byMethod: Map<string, Route>;
+}
+
+interface FoundRoute {
+  readonly route: Route;
+  /** Path parameters, still percent-encoded. */
+  readonly path: ReadonlyMap<string, string>;
+}
+
+/** Finds the route of a request by its method and path. */
+export class RouteTable {
+  readonly #paths = new Map<string, PathRoutes>();
+
+  constructor(routes: readonly Route[]) {
+    for (const route of routes) {
+      const known = this.#paths.get(route.path);
+      if (known === undefined) this.#paths.set(route.path, pathRoutes(route));
+      else known.byMethod.set(route.method, route);
+    }
+  }
+
+  /** @throws HttpProblem 404, 405 */
+  find(method: string, path: string): FoundRoute {
+    for (const { pattern, names, byMethod } of this.#paths.values()) {
+      const match = pattern.exec(path);
+      if (match === null) continue;
+      const route = byMethod.get(method);
+      if (route === undefined) throw notAllowed(method, path, [...byMethod.keys()]);
+      return { route, path: new Map(names.map((name, at) => [name, match[at + 1] ?? ''])) };
+    }
+    throw new HttpProblem(404, `there is nothing at ${path}`);
+  }
+}
+
+export function notAllowed(method: string, path: string, allowed: readonly string[]): HttpProblem {
+  const allow = allowed.join(', ');
+  return new HttpProblem(405, `${method} is not for ${path}, allowed: ${allow}`, { allow });
+}
+
+function pathRoutes(route: Route): PathRoutes {
+  const names: string[] = [];
+  const pattern = route.path.replace('.', '\\.').replace(/\{(\w+)\}/g, (_, name: string) => {
+    names.push(name);
+    return MULTI_SEGMENT_PARAMETERS.has(name) ? '(.+)' : '([^/]+)';
+  });
+  const end = pattern.endsWith(')') ? '' : '/?';
+  return { pattern: new RegExp(`^${pattern}${end}$`), names, byMethod: new Map([[route.method, route]]) };
+}
+
+/** Headers that make a request conditional or partial. */
+const RESTRICTING_HEADERS = ['if-match', 'content-range'];
+/** A read may ignore these and send its whole answer. */
+const RESTRICTING_WRITE_HEADERS = [...RESTRICTING_HEADERS, 'if-none-match', 'if-unmodified-since'];
+/** Bounds the work for a body that is of no use. */
+const MAX_EXAMINED_BYTES = 16 * 1024;
+const ENCODED_BYTES = /(?:%[0-9a-f]{2})+/gi;
+const NOT_ASCII = /[^\0-\x7f]/;
+
+interface RouteInput {
+  readonly method: string;
+  readonly path: string;
+  readonly query: readonly string[];
+  readonly headers: readonly string[];
+  readonly readsBody: boolean;
+}
+
+/**
+ * Checks the parts of a request that its route does not read: other query parameters, conditional headers and
+ * a body. Otherwise a route would drop them and answer as if it had honoured them.
+ */
+class UnreadInput {
+  readonly #call: string;
+  readonly #query: KnownOptions;
+  readonly #body: KnownOptions | undefined;
+  readonly #refusedHeaders: readonly string[];
+
+  constructor({ method, path, query, headers, readsBody }: RouteInput) {
+    this.#call = `${method} ${path}`;
+    this.#query = new KnownOptions(this.#call, query);
+    this.#body = readsBody ? undefined : new KnownOptions(`the body of ${this.#call}`, []);
+    const restricting =
+      method === 'GET' || method === 'HEAD' ? RESTRICTING_HEADERS : RESTRICTING_WRITE_HEADERS;
+    this.#refusedHeaders = restricting.filter((name) => !headers.includes(name));
+  }
+
+  /** @throws KvError INVALID_ARGUMENT */
+  check(request: HttpRequest, strict: boolean | undefined): void {
+    const { path, query, search, body } = request;
+    if (NOT_ASCII.test(path) || (search !== undefined && NOT_ASCII.test(search)))
+      throw invalidArgument('the URL has characters beyond ASCII: percent-encode them as UTF-8');
+    for (const [name, value] of query) {
+      this.#query.checkName(name, value, strict);
+      if (!this.#query.names.includes(name)) continue;
+      if (value !== query.get(name)) throw invalidArgument(`${name} is given twice, with different values`);
+      // The parser replaces invalid bytes, so different keys would become one.
+      if (value.includes('\ufffd') && !isPercentEncodedUtf8(search ?? ''))
+        throw invalidArgument(`${name} is not percent-encoded UTF-8; ${name}Base64 takes any bytes`);
+    }
+    for (const name of this.#refusedHeaders)
+      if (request.header(name) !== undefined) throw invalidArgument(`${this.#call} takes no ${name} header`);
+    if (this.#body === undefined || body.length === 0) return;
+    for (const [name, value] of fieldsOf(body.toString('utf8', 0, MAX_EXAMINED_BYTES)))
+      this.#body.checkName(name, value, strict);
+  }
+}
+
+function isPercentEncodedUtf8(search: string): boolean {
+  try {
+    search.replace(ENCODED_BYTES, decodeURIComponent);
+    return true;
+  } catch {
+    // The caller reports the parameter.
+    return false;
+  }
+}
+
+/** Returns the fields of a JSON object or a form. Any other text counts as one field. */
+function fieldsOf(text: string): Iterable<readonly [string, unknown]> {
+  if (/^[\w-]+=/.test(text)) return new URLSearchParams(text);
+  try {
+    const json: unknown = JSON.parse(text);
+    if (isObject(json)) return Object.entries(json);
+  } catch {
+    // The text is no JSON.
+  }
+  return [['content', text]];
+}
+
+export const IDEMPOTENCY_HEADER = 'idempotency-key';
+const READ_METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD']);
+
+/**
+ * The `Idempotency-Key` header. A write retried with the same key returns its original response and is not
+ * applied again.
+ * @throws KvError INVALID_ARGUMENT if the key is malformed or the route does not support one
+ */
+export function writeIdFromHeader(request: HttpRequest, isKeyed: boolean, limits: Limits): WriteId {
+  const key = request.header(IDEMPOTENCY_HEADER);
+  if (key === undefined || READ_METHODS.has(request.method)) return NO_WRITE_ID;
+  if (isKeyed) return writeIdOf(key, limits.maxSessionResults);
+  throw new KvError('INVALID_ARGUMENT', `${request.method} ${request.path} takes no Idempotency-Key`);
 }

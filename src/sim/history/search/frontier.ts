@@ -27,14 +27,11 @@
  */
 import type { Budget } from '../model/budget.ts';
 import { CAS, type Compiled, DIFFERS, MODEL_READ, MODEL_STEP, READ, WRITE } from '../model/compiled.ts';
-import { ConfigurationSet } from './configuration_set.ts';
-import { pruneDominated, type SlotMasks } from './dominance.ts';
-import { lastObserved } from './observed.ts';
 
 /** Represents any state that no later operation observes. */
-export const DEAD = -1;
+const DEAD = -1;
 
-export interface FrontierResult {
+interface FrontierResult {
   readonly verdict: 'linearizable' | 'not linearizable' | 'undecided';
   /**
    * If not linearizable: the index in `events` of the first return that cannot be linearized, and the
@@ -365,3 +362,206 @@ class Search {
 const NO_READ_APPLIED = 0;
 const OTHER_READ_APPLIED = 1;
 const TARGET_READ_APPLIED = 2;
+
+const EMPTY = -1;
+const INITIAL_TABLE_SIZE = 64;
+
+/**
+ * A hash set of search configurations, stored contiguously as records of `width` 32-bit integers.
+ *
+ * Invariants:
+ * - Records are unique and indexed in insertion order.
+ * - `clear()` keeps the allocated memory. Its cost does not depend on the capacity.
+ */
+class ConfigurationSet {
+  readonly width: number;
+  count = 0;
+  /** Record `i` starts at `i * width`. Reallocated when the set grows. */
+  data: Int32Array;
+  #table = new Int32Array(INITIAL_TABLE_SIZE).fill(EMPTY);
+  /** The size of the active part of the table, minus one. */
+  #mask = INITIAL_TABLE_SIZE - 1;
+
+  constructor(width: number) {
+    this.width = width;
+    this.data = new Int32Array(width * 32);
+  }
+
+  clear(): void {
+    this.#mask = INITIAL_TABLE_SIZE - 1;
+    this.#table.fill(EMPTY, 0, INITIAL_TABLE_SIZE);
+    this.count = 0;
+  }
+
+  /**
+   * Adds the record that starts at `from[offset]`.
+   * @returns its index, or -1 if it is already in the set
+   */
+  add(from: Int32Array, offset: number): number {
+    const { width } = this;
+    let slot = hashOf(from, offset, width) & this.#mask;
+    for (let at = this.#table[slot]!; at !== EMPTY; at = this.#table[slot]!) {
+      if (this.#equals(at * width, from, offset)) return -1;
+      slot = (slot + 1) & this.#mask;
+    }
+    const number = this.count++;
+    this.#table[slot] = number;
+    const start = number * width;
+    if (start + width > this.data.length) {
+      const larger = new Int32Array(this.data.length * 2);
+      larger.set(this.data);
+      this.data = larger;
+    }
+    for (let i = 0; i < width; i++) this.data[start + i] = from[offset + i]!;
+    if (this.count * 2 > this.#mask) this.#rehash();
+    return number;
+  }
+
+  #equals(start: number, from: Int32Array, offset: number): boolean {
+    for (let i = 0; i < this.width; i++) if (this.data[start + i] !== from[offset + i]) return false;
+    return true;
+  }
+
+  #rehash(): void {
+    const size = (this.#mask + 1) * 4;
+    if (size > this.#table.length) this.#table = new Int32Array(size);
+    this.#table.fill(EMPTY, 0, size);
+    this.#mask = size - 1;
+    for (let number = 0; number < this.count; number++) {
+      let slot = hashOf(this.data, number * this.width, this.width) & this.#mask;
+      while (this.#table[slot] !== EMPTY) slot = (slot + 1) & this.#mask;
+      this.#table[slot] = number;
+    }
+  }
+}
+
+function hashOf(data: Int32Array, offset: number, width: number): number {
+  let hash = 0x9e3779b9;
+  for (let i = 0; i < width; i++) {
+    hash = Math.imul(hash ^ data[offset + i]!, 0x85ebca6b);
+    hash ^= hash >>> 15;
+  }
+  hash = Math.imul(hash, 0xc2b2ae35);
+  return (hash ^ (hash >>> 16)) >>> 0;
+}
+
+/** Bit masks that classify the pending operations, with one bit per slot. */
+interface SlotMasks {
+  readonly words: number;
+  /** Reads. A set `good` bit dominates. */
+  readonly reads: Int32Array;
+  /** Mandatory plain writes. A set `good` bit dominates; the other cases are incomparable. */
+  readonly writes: Int32Array;
+  /** Operations that may never take effect. A clear `used` bit dominates. */
+  readonly optional: Int32Array;
+  /** Operations whose `used` bits must match. */
+  readonly exact: Int32Array;
+}
+
+/** Maximum number of comparisons per configuration. Bounds the work without affecting correctness. */
+const MAX_COMPARED = 256;
+
+/**
+ * Prunes search configurations that are dominated by another one with the same state.
+ *
+ * A configuration has two bits per pending operation. `used` means that the operation took effect. `good`
+ * means that a read took effect or that a plain write is covered. Rules 3 and 5 above explain these terms and
+ * why the pruning is sound.
+ *
+ * Copies the non-dominated configurations of `from` into `to`.
+ * @returns false if nothing was pruned, in which case `to` must be ignored
+ */
+function pruneDominated(
+  from: ConfigurationSet,
+  to: ConfigurationSet,
+  masks: SlotMasks,
+  budget: Budget,
+): boolean {
+  const { data, width, count } = from;
+  const byState = new Map<number, number[]>();
+  const dropped = new Uint8Array(count);
+  let drops = 0;
+  for (let i = 0; i < count; i++) {
+    const state = data[i * width]!;
+    const others = byState.get(state);
+    if (others === undefined) {
+      byState.set(state, [i]);
+      continue;
+    }
+    const last = Math.max(0, others.length - MAX_COMPARED);
+    if (!budget.take((others.length - last) >> 3)) return false;
+    let survives = true;
+    for (let n = others.length - 1; n >= last; n--) {
+      const other = others[n]!;
+      if (dominates(data, other * width, i * width, masks)) {
+        survives = false;
+        break;
+      }
+      if (!dominates(data, i * width, other * width, masks)) continue;
+      dropped[other] = 1;
+      drops++;
+      others[n] = others[others.length - 1]!;
+      others.pop();
+    }
+    if (survives) others.push(i);
+    else {
+      dropped[i] = 1;
+      drops++;
+    }
+  }
+  if (drops === 0) return false;
+  to.clear();
+  for (let i = 0; i < count; i++) if (dropped[i] === 0) to.add(data, i * width);
+  return true;
+}
+
+/**
+ * Whether every continuation of the configuration at `y` is also valid from the one at `x`. Both must have
+ * the same state.
+ */
+function dominates(data: Int32Array, x: number, y: number, masks: SlotMasks): boolean {
+  const { words, reads, writes, optional, exact } = masks;
+  for (let i = 0; i < words; i++) {
+    const usedX = data[x + 1 + i]!;
+    const usedY = data[y + 1 + i]!;
+    const goodX = data[x + 1 + words + i]!;
+    const goodY = data[y + 1 + words + i]!;
+    const missing =
+      (goodY & ~goodX & reads[i]!) |
+      ((usedX ^ usedY) & exact[i]!) |
+      (usedX & ~usedY & optional[i]!) |
+      (writes[i]! & ~goodX & ((usedX ^ usedY) | goodY));
+    if (missing !== 0) return false;
+  }
+  return true;
+}
+
+/**
+ * Computes how long each register value stays observable, so that the search can discard it afterwards.
+ *
+ * Returns, for each value, the index in `events` of the last return that requires it, or -1 if there is none.
+ * An optional compare-and-set observes its expected value for as long as its new value is observed.
+ *
+ * Returns undefined for non-register models and for histories with a failed comparison.
+ */
+function lastObserved(compiled: Compiled): Int32Array | undefined {
+  const { kind, a, b, returnedAt, invokedAt, events, values } = compiled;
+  const last = new Int32Array(values).fill(-1);
+  const optionalTo = new Map<number, number[]>();
+  for (let op = 0; op < kind.length; op++) {
+    if (kind[op] === DIFFERS || kind[op]! >= MODEL_READ) return undefined;
+    if (kind[op] !== READ && kind[op] !== CAS) continue;
+    if (returnedAt[op]! < events.length) last[a[op]!] = Math.max(last[a[op]!]!, returnedAt[op]!);
+    else optionalTo.set(b[op]!, [...(optionalTo.get(b[op]!) ?? []), op]);
+  }
+  const changed = [...optionalTo.keys()];
+  for (let value = changed.pop(); value !== undefined; value = changed.pop()) {
+    const until = last[value]!;
+    for (const op of optionalTo.get(value) ?? []) {
+      if (until <= invokedAt[op]! || until <= last[a[op]!]!) continue;
+      last[a[op]!] = until;
+      changed.push(a[op]!);
+    }
+  }
+  return last;
+}

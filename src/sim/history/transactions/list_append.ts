@@ -15,11 +15,10 @@
 
 import type { Operation } from '../model/history.ts';
 import { canonical, isList, type JsonValue } from '../model/json_value.ts';
-import type { TxnAnomaly } from './txn_anomaly.ts';
-import { cycleName, TxnGraph } from './txn_graph.ts';
+import type { TxnAnomaly } from './txn_graph.ts';
+import { addRealtime, addRevisions, cycleName, TxnGraph } from './txn_graph.ts';
 import type { MicroOp, Txn } from './txn_history.ts';
 import { describePosition } from './txn_history.ts';
-import { addRealtime, addRevisions } from './txn_order.ts';
 
 interface Append {
   readonly txn: Txn;

@@ -1,7 +1,7 @@
 /** Metrics for the client ports: connections, traffic, rejections and response memory. */
 
 import type { ClientTraffic } from '../../../api/client_traffic.ts';
-import type { RejectionLog } from '../../../api/rejection_log.ts';
+import type { RejectionLog } from '../../../api/connection_limits.ts';
 import type { RequestBudget } from '../../../api/request_budget.ts';
 import type { ResponseBudget } from '../../../api/response_budget.ts';
 import type { Metrics, Sample } from '../../../foundation/observability/metrics/registry.ts';

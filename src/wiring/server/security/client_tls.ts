@@ -5,9 +5,7 @@
  */
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { ConnectionCounts } from '../../../api/connection_counts.ts';
-import { PendingConnections } from '../../../api/pending_connections.ts';
-import { RejectionLog } from '../../../api/rejection_log.ts';
+import { ConnectionCounts, PendingConnections, RejectionLog } from '../../../api/connection_limits.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Logger } from '../../../foundation/observability/logger.ts';
 import type { Ports } from '../../../foundation/ports.ts';

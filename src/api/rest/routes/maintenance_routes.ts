@@ -1,0 +1,102 @@
+/** REST routes for operators: the node's status, compaction and snapshots. */
+import * as z from 'zod';
+import { BackpressureGate } from '../../backpressure_gate.ts';
+import { component, count, flag, revision, WriteResponse } from '../routing/components.ts';
+import { wholeNumber } from '../routing/parameters.ts';
+import { REVISION_HEADER } from '../routing/problem.ts';
+import { BYTES_TYPE, jsonRoute, type Route, type RoutedRequest, route } from '../routing/route.ts';
+
+const Status = component(
+  'Status',
+  z.object({
+    id: count,
+    clusterId: z.string().describe('Decimal, 64 bits.'),
+    role: z.enum(['leader', 'follower', 'candidate', 'preCandidate', 'learner']),
+    pid: count,
+    term: count,
+    leader: count.describe('0: not known.'),
+    commitIndex: count,
+    appliedIndex: count,
+    revision,
+    compactRevision: count,
+    version: z.string(),
+    uptimeMs: z.number(),
+    rssBytes: count,
+    dataBytes: count,
+    health: z.string().describe('`ok`, or why the node takes no writes.'),
+    alarms: z.array(z.object({ type: z.string(), member: count, byNode: z.boolean() })),
+    endpoints: z.array(z.string()),
+    metrics: z.record(z.string(), z.number()),
+  }),
+);
+
+export const STATUS_ROUTE: Route = jsonRoute({
+  operationId: 'getStatus',
+  method: 'GET',
+  path: '/v1/status',
+  summary: 'Shows what the node knows of itself and of its cluster.',
+  answer: Status,
+  handle: ({ door, options }) => door.service.status(options),
+});
+
+export const COMPACT_ROUTE: Route = jsonRoute({
+  operationId: 'compact',
+  method: 'POST',
+  path: '/v1/compact',
+  summary: 'Drops the history before a revision.',
+  query: {
+    revision: wholeNumber.meta({ description: 'The first one that stays readable.', example: 1000 }),
+    physical: flag.describe('Answers only when the node has flushed what there was.'),
+  },
+  answer: WriteResponse,
+  async handle({ door, options, query }) {
+    const { revision, physical = false } = query;
+    return { revision: await door.service.compact({ revision, physical }, options) };
+  },
+});
+
+export const SNAPSHOT_ROUTE: Route = route({
+  operationId: 'getSnapshot',
+  method: 'GET',
+  path: '/v1/snapshot',
+  summary: 'Downloads the whole store, for `kvorum restore`.',
+  responses: [{ status: 200, description: 'The snapshot', content: { [BYTES_TYPE]: undefined } }],
+  handle: sendSnapshot,
+});
+
+/**
+ * `GET /v1/snapshot` downloads the whole store as a file for `kvorum restore`.
+ *
+ * Invariants:
+ * - A slow client applies backpressure, so little data is buffered.
+ * - Reading stops when the client disconnects.
+ * - A failed download is aborted, so it is shorter than its content-length.
+ */
+async function sendSnapshot({ door, answer, options }: Omit<RoutedRequest, 'path'>): Promise<void> {
+  const turnstile = new BackpressureGate();
+  let aborted = false;
+  answer.onAborted(() => {
+    aborted = true;
+    turnstile.open();
+  });
+  answer.onDrain(() => turnstile.open());
+  const snapshot = await door.service.snapshot(options);
+  const { sizeBytes, chunks } = snapshot.withTrailer();
+  const body = answer.begin(200, BYTES_TYPE, {
+    'content-length': String(sizeBytes),
+    'content-disposition': `attachment; filename="kvorum-${snapshot.revision}.snapshot"`,
+    [REVISION_HEADER]: String(snapshot.revision),
+  });
+  try {
+    for await (const chunk of chunks) {
+      await turnstile.until(() => aborted || body.hasRoom);
+      // Leaving the loop closes the snapshot's file.
+      if (aborted) return;
+      body.chunk(chunk);
+    }
+  } catch (error) {
+    body.abort();
+    throw error;
+  }
+  body.end();
+}
