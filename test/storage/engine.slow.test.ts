@@ -215,14 +215,14 @@ test('what a check of a key found is used for that key alone, though the same by
   putRecord(engine, flushed);
   await engine.checkpoint(1, 1, () => new Uint8Array(0));
   const key = new Uint8Array(flushed.key);
-  engine.checkReadable(key);
+  engine.checkReadable({ keys: [key], ranges: [] });
   assert.is(formatRecord(engine.latest(key)), formatRecord(flushed));
   // Simulate a write that never happened, and reuse its key buffer for the next one.
   key[1] = 0x41;
-  engine.checkReadable(key);
+  engine.checkReadable({ keys: [key], ranges: [] });
   assert.is(engine.latest(key), undefined);
   key.set(flushed.key);
-  engine.checkReadable(key);
+  engine.checkReadable({ keys: [key], ranges: [] });
   putRecord(engine, plainRecord('\u0001flushed', 2, new Uint8Array(3)));
   assert.is(engine.latest(key)?.modRevision, 2, 'what is newer comes first');
   engine.afterEntry(2, 1, () => new Uint8Array(0));

@@ -12,7 +12,6 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
-import { checkReadable } from '../replication/preflight_reads.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_EXPIRED_PER_COMMAND = 1_000;
@@ -67,11 +66,11 @@ export class KeyExpiry {
 
   /** Returns the readable keys. Corrupt keys stay in the store and may be retried after a restart. */
   async #readableKeys(keys: readonly Uint8Array[]): Promise<Uint8Array[]> {
-    const { engine, stateMachine, warn } = this.#options;
+    const { engine, warn } = this.#options;
     const readable: Uint8Array[] = [];
     for (const key of keys) {
       try {
-        await checkReadable(engine, { keys: [key], ranges: [] }, stateMachine.revision);
+        await engine.checkReadable({ keys: [key], ranges: [] });
         readable.push(key);
       } catch (error) {
         if (!isCorruptionError(error)) throw error;

@@ -16,7 +16,6 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
-import { checkReadable } from '../replication/preflight_reads.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_LEASES_PER_ROUND = 1_000;
@@ -103,7 +102,7 @@ export class LeaseExpiry {
     if (this.#damaged.has(lease.id)) return false;
     try {
       const request = stateMachine.reads({ type: 'leaseExpire', leases: [lease.id] });
-      await checkReadable(engine, request, stateMachine.revision);
+      await engine.checkReadable(request);
       return true;
     } catch (error) {
       if (!isCorruptionError(error)) throw error;

@@ -22,7 +22,6 @@ import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
-import { checkReadable } from '../replication/preflight_reads.ts';
 import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
@@ -224,7 +223,7 @@ export class CommandSubmitter {
     if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
     if (this.#options.space.isFull) assertCannotGrowStore(decoded);
     const preflight = this.#options.isSingleNode()
-      ? checkReadable(engine, stateMachine.reads(decoded), stateMachine.revision)
+      ? engine.checkReadable(stateMachine.reads(decoded))
       : undefined;
     if (preflight !== undefined || this.#lastPreflight !== undefined)
       return this.#proposeAfter(preflight, submission);

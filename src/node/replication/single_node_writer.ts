@@ -35,7 +35,6 @@ import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { Health } from '../health.ts';
 import type { Waiters } from '../waiters.ts';
 import type { Applier } from './applier.ts';
-import { checkReadable } from './preflight_reads.ts';
 import type { Proposals } from './proposals.ts';
 import type { ReadyLoop } from './ready_loop.ts';
 import type { StoreClock } from './store_clock.ts';
@@ -113,8 +112,7 @@ export class SingleNodeWriter {
     }
     operation.ttlMs = ttlMs;
     const { engine, stateMachine } = this.#options;
-    if (!stateMachine.writer.skipsRead(operation.key) && mustWait(engine.checkReadable(operation.key)))
-      return undefined;
+    if (mustWait(engine.checkReadable(stateMachine.reads(this.#command)))) return undefined;
     return this.#write(entry.end(end), timeMs, this.#command, undefined, timeoutMs);
   }
 
@@ -168,8 +166,7 @@ export class SingleNodeWriter {
       for (const reader = new EntryReader(data); reader.next(); ) {
         const command = decodeCommand(data, reader.start, reader.end);
         checkClientCommand(command, clientLimits, reader.end - reader.start);
-        if (mustWait(checkReadable(engine, stateMachine.reads(command), stateMachine.revision)))
-          return undefined;
+        if (mustWait(engine.checkReadable(stateMachine.reads(command)))) return undefined;
         commands.push(command);
       }
     } catch (error) {

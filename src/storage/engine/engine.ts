@@ -8,7 +8,7 @@
  * - A flush uses the compact revision as of the memtable's last entry, and the tree receives that revision
  *   only after the flush. Log replay therefore finds every version that it read originally.
  * - With an asynchronous tree, a memtable flushed after a `load` stays until the entry is applied
- *   (engine_load.ts).
+ *   (prefetch.ts).
  */
 
 import { asError, KvError } from '../../foundation/errors.ts';
@@ -16,7 +16,6 @@ import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
 import {
   type AppliedState,
   FLAG_TOMBSTONE,
-  keyAfter,
   liveRecord,
   type MaybePromise,
   type ScanPage,
@@ -31,15 +30,14 @@ import type { SharedReads } from '../shared/shared_reads.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
 import { FlushQueue, isNoSpace } from './engine_flush.ts';
 import { type Layer, Layers } from './engine_layers.ts';
-import { NEWEST, NOT_LOADED, notLoaded, PreloadCache, RECORD_OVERHEAD_BYTES } from './engine_load.ts';
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
-import type { Engine, EngineStats, IndexRange, LoadRequest } from './engine_port.ts';
+import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
 import { IdleMemory } from './idle_memory.ts';
 import { MemtablePrefault } from './memtable_prefault.ts';
 import { MemtableRetention } from './memtable_retention.ts';
+import { NEWEST, Prefetch } from './prefetch.ts';
 import { SpaceGate } from './space_gate.ts';
-import { WriteLookups } from './write_lookups.ts';
 import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
 /** Number of bytes written between throttle updates. */
@@ -48,13 +46,6 @@ const THROTTLE_UPDATE_BYTES = 128 * 1024;
 const STORED_RECORD_BYTES = 16;
 /** A retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
-const ROW_SCAN_OPTIONS = {
-  revision: NEWEST,
-  reverse: false,
-  keysOnly: true,
-  limit: 1024,
-  maxBytes: 1024 * 1024,
-} as const;
 
 export interface StorageEngineOptions {
   readonly config: Pick<StorageConfig, 'memtableSizeBytes' | 'maxFrozenMemtables'>;
@@ -83,7 +74,7 @@ export class StorageEngine implements Engine {
   readonly #layers: Layers;
   readonly #shared: SharedReads | undefined;
   readonly #queue: FlushQueue;
-  readonly #loaded: PreloadCache;
+  readonly #prefetch: Prefetch;
   readonly #throttle = new WriteThrottle();
   readonly #clock: Clock;
   readonly #timers: Timers;
@@ -92,9 +83,6 @@ export class StorageEngine implements Engine {
   /** Bytes written since the last throttle update. */
   #bytesSinceUpdate = 0;
   #active: Memtable;
-  /** True from `load` until its entry has been applied. */
-  #loading = false;
-  readonly #lookups: WriteLookups;
   readonly #prefault: MemtablePrefault;
   readonly #idleMemory: IdleMemory;
   #compactRevision = 0;
@@ -106,7 +94,6 @@ export class StorageEngine implements Engine {
   constructor(options: StorageEngineOptions) {
     const { config, tree, ports, shared } = options;
     this.#tree = tree;
-    this.#loaded = new PreloadCache(options.maxLoadedBytes);
     this.#clock = ports.clock;
     this.#timers = ports.timers;
     this.#maxFrozenMemtables = config.maxFrozenMemtables;
@@ -124,7 +111,8 @@ export class StorageEngine implements Engine {
     const retention = new MemtableRetention(options.mayRetain ?? (() => false));
     this.#layers = new Layers(pool, ports.timers, retention, shared);
     this.#active = this.#layers.active;
-    this.#lookups = new WriteLookups(tree, this.#layers);
+    this.#layers.ceiling = tree.largestKey?.();
+    this.#prefetch = new Prefetch(tree, this.#layers, this, options.maxLoadedBytes);
     this.#prefault = new MemtablePrefault((tail) => tree.prefault?.(tail));
     this.#idleMemory = new IdleMemory(this.#layers, pool, tree);
     this.#frozenIndex = tree.durable?.index ?? 0;
@@ -171,12 +159,12 @@ export class StorageEngine implements Engine {
   }
 
   at(key: Uint8Array, revision: number): StoredRecord | undefined {
-    if (this.#lookups.isAboveCeiling(key)) return this.#active.at(key, revision);
-    return this.#layers.find(key, revision) ?? this.#fromTree(key, revision);
+    if (this.#layers.isAboveCeiling(key)) return this.#active.at(key, revision);
+    return this.#layers.find(key, revision) ?? this.#prefetch.get(key, revision);
   }
 
   page(request: ScanRequest): ScanPage {
-    const page = this.#scan(request, (round) => this.#treePageNow(round));
+    const page = this.#scan(request, (round) => this.#prefetch.scan(round));
     if (page instanceof Promise)
       throw new KvError('INTERNAL', 'the tree did not answer at once, as it had promised');
     return page;
@@ -223,51 +211,20 @@ export class StorageEngine implements Engine {
     this.#shared?.publishCompacted(revision);
   }
 
-  load(request: LoadRequest): MaybePromise<void> {
-    if (this.synchronous) return undefined;
-    this.#loading = true;
-    const inMemtable = (key: Uint8Array): boolean => this.#layers.has(key);
-    const first = this.#loaded.load(this.#tree, request, inMemtable);
-    const { naming } = request;
-    if (naming === undefined || naming.length === 0) return first;
-    const loadReferenced = (): Promise<void> | undefined =>
-      this.#loaded.load(this.#tree, { keys: this.#referencedKeys(naming), ranges: [] }, inMemtable);
-    return first === undefined ? loadReferenced() : first.then(loadReferenced);
+  load(request: LoadRequest): Promise<void> | undefined {
+    return this.synchronous ? undefined : this.#prefetch.load(request);
   }
 
-  /** Returns the keys that the preloaded rows refer to, up to the preload limit. */
-  #referencedKeys(naming: readonly IndexRange[]): Uint8Array[] {
-    const keys: Uint8Array[] = [];
-    let bytesLeft = this.#loaded.maxBytes(this.#tree);
-    for (const { start, end, keyOf } of naming) {
-      let from: Uint8Array | undefined = start;
-      while (from !== undefined && bytesLeft > 0) {
-        const { records, more } = this.page({ ...ROW_SCAN_OPTIONS, start: from, end });
-        for (const row of records) {
-          const key = keyOf(row.key);
-          if (key === undefined) continue;
-          keys.push(new Uint8Array(key));
-          bytesLeft -= key.length + RECORD_OVERHEAD_BYTES;
-        }
-        from = more ? keyAfter(records.at(-1)!.key) : undefined;
-      }
-    }
-    return keys;
-  }
-
-  checkReadable(key: Uint8Array): MaybePromise<void> {
-    return this.#lookups.checkReadable(key);
+  checkReadable(request: LoadRequest): Promise<void> | undefined {
+    return this.#prefetch.check(request);
   }
 
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void {
-    this.#lookups.forgetRecords();
     this.#shared?.publishRevision(this.#active.largestRevision);
     this.history.applied(this.#active.largestRevision);
-    if (this.#loading) {
-      this.#loading = false;
-      this.#loaded.clear();
-      this.#layers.dropFlushed(this.#retainsFlushed);
-    }
+    const wasLoading = this.#prefetch.isLoading;
+    this.#prefetch.clear();
+    if (wasLoading) this.#layers.dropFlushed(this.#retainsFlushed);
     if (!this.#active.full) return;
     this.#freeze(index, term, captureState);
     this.#queue.start();
@@ -318,13 +275,12 @@ export class StorageEngine implements Engine {
     this.#assertUsable();
     await this.#queue.suspend();
     try {
-      this.#lookups.dropCeiling();
+      this.#layers.ceiling = undefined;
       await this.#tree.install(applied, records);
       this.#layers.replaceAll();
       this.#active = this.#layers.active;
-      this.#lookups.reset();
-      this.#loading = false;
-      this.#loaded.clear();
+      this.#layers.ceiling = this.#tree.largestKey?.();
+      this.#prefetch.clear();
       this.#compactRevision = 0;
       this.history = new HistorySizeEstimator();
       this.#frozenIndex = applied.index;
@@ -336,6 +292,7 @@ export class StorageEngine implements Engine {
   }
 
   releaseIdleMemory(): void {
+    this.#prefetch.forgetChecked();
     this.#idleMemory.release(this.#clock.monotonicMs());
   }
 
@@ -376,7 +333,6 @@ export class StorageEngine implements Engine {
   }
 
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
-    this.#lookups.raiseCeiling(this.#active);
     this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);
     this.#prefault.rotated(this.#active, this.#layers.active);
     this.#active = this.#layers.active;
@@ -392,23 +348,7 @@ export class StorageEngine implements Engine {
       this.#tree.compact(layer.compactRevision);
       this.history.flushed(layer.compactRevision);
     }
-    if (!this.#loading) this.#layers.dropFlushed(this.#retainsFlushed);
-  }
-
-  #fromTree(key: Uint8Array, revision: number): StoredRecord | undefined {
-    const kept = revision === NEWEST ? this.#lookups.keptRecord(key) : NOT_LOADED;
-    if (kept !== NOT_LOADED) return kept;
-    const loaded = this.#loading ? this.#loaded.get(key, revision) : NOT_LOADED;
-    if (loaded !== NOT_LOADED) return loaded;
-    if (this.#tree.getNow === undefined) throw notLoaded();
-    return this.#tree.getNow(key, revision);
-  }
-
-  #treePageNow(request: ScanRequest): ScanPage {
-    const loaded = this.#loading ? this.#loaded.scan(request) : undefined;
-    if (loaded !== undefined) return loaded;
-    if (this.#tree.scanNow === undefined) throw notLoaded();
-    return this.#tree.scanNow(request);
+    if (!this.#prefetch.isLoading) this.#layers.dropFlushed(this.#retainsFlushed);
   }
 
   #scan(

@@ -13,7 +13,12 @@
  * - Every reader thread has left the epoch in which it was visible (shared/epochs.ts).
  */
 import type { Timers } from '../../foundation/ports.ts';
-import type { AppliedState, ScanRequest, StoredRecord } from '../../foundation/record.ts';
+import {
+  type AppliedState,
+  compareKeys,
+  type ScanRequest,
+  type StoredRecord,
+} from '../../foundation/record.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import type { MemtablePool } from '../memtable/memtable_pool.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
@@ -41,6 +46,11 @@ export class Layers {
   /** Counts of frozen memtables, and of this thread's lookups that a retained memtable has answered. */
   freezes = 0;
   retainedHits = 0;
+  /**
+   * At or above every key of the tree and the frozen memtables, or undefined if unknown. Sorted loads and
+   * keys that count up stay above it, and so search only the active memtable.
+   */
+  ceiling: Uint8Array | undefined;
   readonly #pool: MemtablePool;
   readonly #timers: Timers;
   readonly #shared: SharedReads | undefined;
@@ -100,6 +110,11 @@ export class Layers {
     return undefined;
   }
 
+  /** Returns true if only the active memtable can have the key. */
+  isAboveCeiling(key: Uint8Array): boolean {
+    return this.ceiling !== undefined && compareKeys(key, this.ceiling) > 0;
+  }
+
   has(key: Uint8Array): boolean {
     return this.#searchOrder.some((memtable) => memtable.has(key));
   }
@@ -125,6 +140,8 @@ export class Layers {
 
   /** Freezes the active memtable and begins a new one. */
   freeze(applied: AppliedState, compactRevision: number): void {
+    const largestKey = this.active.largestKey();
+    if (this.isAboveCeiling(largestKey)) this.ceiling = largestKey;
     this.#shared?.epochs.collect();
     const next = new Layer(this.#pool.acquire());
     this.#active.applied = applied;

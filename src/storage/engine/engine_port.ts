@@ -131,13 +131,14 @@ export interface Engine extends KvEngine {
    * Preloads the data that a command reads, up to a memory limit. The rest is read on demand. Returns a
    * promise only if the tree reads asynchronously. The data stays loaded until the next `afterEntry`.
    */
-  load(request: LoadRequest): MaybePromise<void>;
+  load(request: LoadRequest): Promise<void> | undefined;
   /**
-   * Verifies that the newest version of a key can be read. A single node has no peer to repair from, so it
-   * must not log a write that it cannot apply.
+   * Verifies that the data that a command reads is readable. A single node has no peer to repair from, so it
+   * must not log a write that it cannot apply. If the disk fails between the check and the apply, the node
+   * stops. Returns a promise only if the tree reads asynchronously.
    * @throws KvError CORRUPT, synchronously or as a rejection.
    */
-  checkReadable(key: Uint8Array): MaybePromise<void>;
+  checkReadable(request: LoadRequest): Promise<void> | undefined;
   /**
    * Call this after fully applying an entry. A full memtable is frozen only here, so an entry never spans two
    * flushes. Freezing calls `captureState`, which must return the state as of this entry.

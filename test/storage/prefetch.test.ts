@@ -1,4 +1,7 @@
 /** Tests that the shortcuts of a write's lookup skip only what cannot have the key. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
@@ -62,7 +65,7 @@ test('a key that counts up is not looked for in the tree', async () => {
   put('1', 1);
   await engine.checkpoint(1, 1, NO_STATE);
   tree.mayContain = tree.getNow = () => assert.unreachable('the tree was searched') as never;
-  assert.is(engine.checkReadable(keyOf('2')), undefined);
+  assert.is(engine.checkReadable({ keys: [keyOf('2')], ranges: [] }), undefined);
   put('2', 2);
   assert.equal(revisions('2', '3'), [2, undefined]);
   await engine.close();
@@ -75,7 +78,7 @@ test('each key of a batch is read from the tree once, and not remembered beyond 
   await engine.checkpoint(1, 1, NO_STATE);
   const blocksRead = () => tree.tableStats().cache.cacheMisses;
   const keys = names.map(keyOf);
-  for (const key of keys) engine.checkReadable(key);
+  for (const key of keys) engine.checkReadable({ keys: [key], ranges: [] });
   for (const key of keys) assert.is(engine.latest(key)?.modRevision, 1);
   assert.is(blocksRead(), 3);
   for (const name of names) put(name, 2);
@@ -93,9 +96,31 @@ test('an absent key that passes the filter is searched in the tree once', async 
   tree.mayContain = () => true;
   tree.getNow = () => void searches++;
   const keys = ['a', 'b'].map(keyOf);
-  for (const key of keys) engine.checkReadable(key);
+  for (const key of keys) engine.checkReadable({ keys: [key], ranges: [] });
   for (const key of keys) assert.is(engine.latest(key), undefined);
   assert.is(searches, 2);
+  await engine.close();
+});
+
+test('holds no memory for writes that are refused after their check', async () => {
+  const { engine, put } = await openEngine();
+  const names = Array.from({ length: 100 }, (_, n) => `key ${n}`);
+  for (const name of names) put(name, 1);
+  await engine.checkpoint(1, 1, NO_STATE);
+  const refused = names.map((name) => {
+    const key = keyOf(name);
+    engine.checkReadable({ keys: [key], ranges: [] });
+    return new WeakRef(key);
+  });
+  setFlagsFromString('--expose-gc');
+  const held = async (): Promise<number> => {
+    await nextTurn();
+    runInNewContext('gc')();
+    return refused.filter((key) => key.deref() !== undefined).length;
+  };
+  assert.is(await held(), 1);
+  engine.releaseIdleMemory();
+  assert.is(await held(), 0);
   await engine.close();
 });
 

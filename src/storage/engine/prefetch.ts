@@ -1,0 +1,437 @@
+/**
+ * Reads ahead what a write needs from the tree. The state machine lists it (kv/load_planner.ts), and one walk
+ * over that list serves two purposes:
+ *
+ * - `load` keeps the records, so that a log entry can be applied synchronously although the tree is slow. If
+ *   the tree can also read synchronously, it stops at `MAX_LOADED_BYTES`, skips unneeded values and honors
+ *   range limits. The rest is read on demand, so the limit affects timing but never results. Without
+ *   synchronous reads (RocksDB), everything is loaded.
+ * - `check` proves that the data is readable before a single node logs the write. It reads ranges whole,
+ *   because their limits are estimates.
+ *
+ * Invariants:
+ * - Only data that was read is served, with values if the read needs them. A miss is never reported as an
+ *   absent key.
+ * - Nothing is kept beyond the next entry, and loads that finish later are discarded.
+ * - Memtables flushed since a load stay readable until then (engine.ts), so a concurrent flush hides no
+ *   record.
+ * - A write that is refused after its check holds no memory once the engine has released idle memory.
+ */
+import { KvError } from '../../foundation/errors.ts';
+import {
+  compareKeys,
+  copyRecord,
+  FLAG_TOMBSTONE,
+  type KeyRange,
+  keyAfter,
+  type MaybePromise,
+  type ScanPage,
+  type ScanRequest,
+  type StoredRecord,
+} from '../../foundation/record.ts';
+import type { Tree } from '../tree.ts';
+import type { Layers } from './engine_layers.ts';
+import type { Engine, IndexRange, KeyVersion, LoadRange, LoadRequest } from './engine_port.ts';
+
+/** Sentinel for the newest revision. */
+export const NEWEST = Number.MAX_SAFE_INTEGER;
+const NOT_LOADED = null;
+/** Estimated memory overhead per record, excluding its key and value. */
+const RECORD_OVERHEAD_BYTES = 256;
+const MAX_LOADED_BYTES = 64 * 1024 * 1024;
+const PAGE = { limit: 1024, maxBytes: 1024 * 1024 };
+/** Limits on concurrent reads. They are low because a record can be 8 MiB. */
+const MAX_CONCURRENT_KEYS = 16;
+const MAX_CONCURRENT_RANGES = 4;
+
+/** Undefined if the reads have finished synchronously. */
+type Reading = Promise<void> | undefined;
+type Found = StoredRecord | undefined;
+type Scanner = Pick<Engine, 'scan'>;
+
+export class Prefetch {
+  readonly #tree: Tree;
+  readonly #layers: Layers;
+  readonly #engine: Scanner;
+  readonly #limitBytes: number;
+  #loaded: LoadedRecords | undefined;
+  /**
+   * What the tree answered to `check`, also a miss, which saves the write a second lookup. Keys are compared
+   * by identity. Most entries write one key, which needs no map.
+   */
+  #firstKey: Uint8Array | undefined;
+  #firstRecord: Found;
+  #laterRecords: WeakMap<Uint8Array, Found> | undefined;
+
+  /** @param engine scans the memtables and the tree together */
+  constructor(tree: Tree, layers: Layers, engine: Scanner, limitBytes = MAX_LOADED_BYTES) {
+    this.#tree = tree;
+    this.#layers = layers;
+    this.#engine = engine;
+    const readsOnDemand = tree.getNow !== undefined && tree.scanNow !== undefined;
+    this.#limitBytes = readsOnDemand ? limitBytes : Number.POSITIVE_INFINITY;
+  }
+
+  /** True from `load` until `clear`. */
+  get isLoading(): boolean {
+    return this.#loaded !== undefined;
+  }
+
+  /** Always returns a promise if the request has ranges, also if the limit leaves no room for them. */
+  load(request: LoadRequest): Reading {
+    this.#loaded ??= new LoadedRecords(this.#limitBytes);
+    const reading = this.#read(request, this.#loaded);
+    return request.ranges.length === 0 ? reading : Promise.resolve(reading);
+  }
+
+  check(request: LoadRequest): Reading {
+    for (const key of request.keys) {
+      // The caller may have reused this array for a different key.
+      if (key === this.#firstKey) this.#firstKey = undefined;
+      this.#laterRecords?.delete(key);
+    }
+    return this.#read(request, undefined);
+  }
+
+  /** Returns the tree's newest version of a key at or below `revision`, reading it now if necessary. */
+  get(key: Uint8Array, revision: number): Found {
+    if (revision === NEWEST) {
+      if (key === this.#firstKey) return this.#firstRecord;
+      if (this.#laterRecords?.has(key)) return this.#laterRecords.get(key);
+    }
+    const loaded = this.#loaded === undefined ? NOT_LOADED : this.#loaded.get(key, revision);
+    if (loaded !== NOT_LOADED) return loaded;
+    if (this.#tree.getNow === undefined) throw notLoaded();
+    return this.#tree.getNow(key, revision);
+  }
+
+  /** Returns a page of the tree, reading it now if necessary. */
+  scan(request: ScanRequest): ScanPage {
+    const loaded = this.#loaded?.scan(request);
+    if (loaded !== undefined) return loaded;
+    if (this.#tree.scanNow === undefined) throw notLoaded();
+    return this.#tree.scanNow(request);
+  }
+
+  /** Call after each entry, and when the tree's content is replaced. */
+  clear(): void {
+    this.forgetChecked();
+    this.#loaded?.discard();
+    this.#loaded = undefined;
+  }
+
+  /** Safe at any time: the write reads its keys again. */
+  forgetChecked(): void {
+    this.#firstKey = this.#firstRecord = this.#laterRecords = undefined;
+  }
+
+  /** Keeps the records in `into`, if given. The request's buffers are not used after this call returns. */
+  #read({ keys, ranges, older, naming }: LoadRequest, into: LoadedRecords | undefined): Reading {
+    const tree = this.#tree;
+    let asked = 0;
+    // While the tree is fast, plain writes need no list of pending reads.
+    for (; asked < keys.length && into === undefined && tree.synchronous && tree.getNow; asked++) {
+      const key = keys[asked]!;
+      if (!this.#isAbsent(key) && !this.#layers.has(key)) this.#keepChecked(key, tree.getNow(key, NEWEST));
+    }
+    if (asked === keys.length && ranges.length === 0 && !older?.length && !naming?.length) return undefined;
+    const versions = [...keys.slice(asked).map(newestOf), ...(older ?? []).map(copyVersion)];
+    const allRanges = deduplicateRanges([...ranges, ...(naming ?? []).map(wholeRange)]);
+    return inTurn([
+      () => this.#readVersions(versions, into),
+      () => readEach(allRanges, MAX_CONCURRENT_RANGES, (range) => this.#readRange(range, into)),
+      () => readEach(naming ?? [], 1, (rows) => this.#readIndexedKeys(rows, into)),
+    ]);
+  }
+
+  #isAbsent(key: Uint8Array): boolean {
+    return this.#layers.isAboveCeiling(key) || !this.#tree.mayContain(key);
+  }
+
+  #keepChecked(key: Uint8Array, record: Found): void {
+    if (this.#firstKey === undefined) {
+      this.#firstKey = key;
+      this.#firstRecord = record;
+    } else {
+      this.#laterRecords ??= new WeakMap();
+      this.#laterRecords.set(key, record);
+    }
+  }
+
+  #readVersions(versions: readonly KeyVersion[], into: LoadedRecords | undefined): Reading {
+    return readEach(versions, MAX_CONCURRENT_KEYS, ({ key, revision }) => {
+      if (into?.isFull || into?.has(key, revision)) return undefined;
+      const isAbsent = this.#isAbsent(key);
+      if (!isAbsent && revision === NEWEST && this.#layers.has(key)) return undefined;
+      const record = isAbsent ? undefined : this.#tree.get(key, revision);
+      if (record instanceof Promise) return record.then((found) => into?.addKey(key, revision, found));
+      into?.addKey(key, revision, record);
+      return undefined;
+    });
+  }
+
+  #readRange(range: LoadRange, into: LoadedRecords | undefined): Reading {
+    const { start, end, reverse } = range;
+    const revision = range.revision === 0 ? NEWEST : range.revision;
+    const request = { ...PAGE, start, end, revision, reverse, tombstones: true };
+    if (into === undefined) return readPages(this.#tree, { ...request, keysOnly: true }, () => true);
+    if (into.isFull) return undefined;
+    const loadsAll = this.#limitBytes === Number.POSITIVE_INFINITY;
+    const keysOnly = range.keysOnly && !loadsAll;
+    const records: StoredRecord[] = [];
+    let live = 0;
+    return readPages(this.#tree, { ...request, keysOnly }, (page, rest) => {
+      for (const record of page) {
+        records.push(into.copy(record));
+        if ((record.flags & FLAG_TOMBSTONE) === 0) live++;
+      }
+      if (rest !== undefined && !into.isFull && (loadsAll || live < range.limit)) return true;
+      const known = reverse ? { start: rest?.end ?? start, end } : { start, end: rest?.start ?? end };
+      into.addRange({ ...known, revision, keysOnly, records: reverse ? records.reverse() : records });
+      return false;
+    });
+  }
+
+  /** Reads the keys that live index rows refer to. */
+  #readIndexedKeys({ start, end, keyOf }: IndexRange, into: LoadedRecords | undefined): Reading {
+    const versions: KeyVersion[] = [];
+    let bytesLeft = into === undefined ? Number.POSITIVE_INFINITY : this.#limitBytes;
+    const request = { ...PAGE, start, end, revision: NEWEST, reverse: false, keysOnly: true };
+    const addKeys = (rows: readonly StoredRecord[]): boolean => {
+      for (const row of rows) {
+        const key = keyOf(row.key);
+        if (key === undefined) continue;
+        versions.push(newestOf(key));
+        bytesLeft -= key.length + RECORD_OVERHEAD_BYTES;
+      }
+      return bytesLeft > 0;
+    };
+    return inTurn([
+      () => readPages(this.#engine, request, addKeys),
+      () => this.#readVersions(versions, into),
+    ]);
+  }
+}
+
+/** Reads the items in order, at most `width` at a time. Stays synchronous as long as the reads do. */
+function readEach<T>(items: readonly T[], width: number, read: (item: T) => Reading, from = 0): Reading {
+  const pending: Promise<void>[] = [];
+  let next = from;
+  try {
+    while (next < items.length && pending.length < width) {
+      const reading = read(items[next++]!);
+      if (reading !== undefined) pending.push(reading);
+    }
+  } catch (error) {
+    // Only the first error is reported. Prevent unhandled rejections from the other reads.
+    for (const reading of pending) reading.catch(() => undefined);
+    throw error;
+  }
+  return pending.length === 0
+    ? undefined
+    : Promise.all(pending).then(() => readEach(items, width, read, next));
+}
+
+function inTurn(steps: readonly (() => Reading)[]): Reading {
+  return readEach(steps, 1, (step) => step());
+}
+
+/**
+ * Scans page by page until the range ends or `take` returns false. `rest` is the part of the range after the
+ * page, if there is one.
+ */
+function readPages(
+  source: Scanner,
+  first: ScanRequest,
+  take: (records: readonly StoredRecord[], rest: KeyRange | undefined) => boolean,
+): Reading {
+  const after = (request: ScanRequest, { records, more }: ScanPage): ScanRequest | undefined => {
+    const last = more ? records.at(-1)?.key : undefined;
+    const rest =
+      last &&
+      (request.reverse ? { ...request, end: new Uint8Array(last) } : { ...request, start: keyAfter(last) });
+    return take(records, rest) ? rest : undefined;
+  };
+  const readFrom = (from: ScanRequest | undefined): Reading => {
+    for (let next = from; next !== undefined; ) {
+      const request = next;
+      const page: MaybePromise<ScanPage> = source.scan(request);
+      if (page instanceof Promise) return page.then((loaded) => readFrom(after(request, loaded)));
+      next = after(request, page);
+    }
+    return undefined;
+  };
+  return readFrom(first);
+}
+
+function newestOf(key: Uint8Array): KeyVersion {
+  return copyVersion({ key, revision: NEWEST });
+}
+
+function copyVersion({ key, revision }: KeyVersion): KeyVersion {
+  return { key: new Uint8Array(key), revision };
+}
+
+interface LoadedRange extends KeyRange {
+  readonly revision: number;
+  readonly keysOnly: boolean;
+  /** Sorted by ascending key. Includes tombstones. */
+  readonly records: readonly StoredRecord[];
+  /** The highest `modRevision` in `records`. */
+  readonly newest: number;
+}
+
+/** Copies of the tree's records for one entry. */
+class LoadedRecords {
+  /** Maps a revision and a key to the key's newest version at or below that revision. */
+  readonly #keys = new Map<number, Map<string, Found>>();
+  readonly #ranges: LoadedRange[] = [];
+  #bytesLeft: number;
+
+  constructor(limitBytes: number) {
+    this.#bytesLeft = limitBytes;
+  }
+
+  get isFull(): boolean {
+    return this.#bytesLeft <= 0;
+  }
+
+  /** Ends the loads that are still running. */
+  discard(): void {
+    this.#bytesLeft = 0;
+  }
+
+  /** Copies a record and counts its size. */
+  copy(record: StoredRecord): StoredRecord {
+    this.#bytesLeft -= record.key.length + record.value.length + RECORD_OVERHEAD_BYTES;
+    return copyRecord(record);
+  }
+
+  has(key: Uint8Array, revision: number): boolean {
+    return this.#keys.get(revision)?.has(mapKey(key)) === true;
+  }
+
+  addKey(key: Uint8Array, revision: number, record: Found): void {
+    if (this.isFull) return;
+    if (record === undefined) this.#bytesLeft -= key.length + RECORD_OVERHEAD_BYTES;
+    const records = this.#keys.get(revision) ?? new Map<string, Found>();
+    this.#keys.set(revision, records.set(mapKey(key), record && this.copy(record)));
+  }
+
+  addRange(range: Omit<LoadedRange, 'newest'>): void {
+    const newest = range.records.reduce((highest, record) => Math.max(highest, record.modRevision), 0);
+    this.#ranges.push({ ...range, newest });
+  }
+
+  get(key: Uint8Array, revision: number): Found | typeof NOT_LOADED {
+    const name = mapKey(key);
+    const exact = this.#keys.get(revision);
+    if (exact?.has(name)) return exact.get(name);
+    const newest = this.#keys.get(NEWEST);
+    if (newest?.has(name)) {
+      const record = newest.get(name);
+      if (record === undefined || record.modRevision <= revision) return record;
+    }
+    for (const range of this.#ranges) {
+      if (range.keysOnly || !contains(range, key)) continue;
+      const record = range.records[lowerBound(range.records, key)];
+      const found = record !== undefined && compareKeys(record.key, key) === 0 ? record : undefined;
+      if (range.revision === revision) return found;
+      if (range.revision === NEWEST && (found === undefined || found.modRevision <= revision)) return found;
+    }
+    return NOT_LOADED;
+  }
+
+  /** Returns as much of a page as is preloaded, or undefined if its start is not preloaded. */
+  scan(request: ScanRequest): ScanPage | undefined {
+    let beginning: LoadedRange | undefined;
+    for (const range of this.#ranges) {
+      if (!canServe(range, request)) continue;
+      if (covers(range, request.start, request.end)) return pageOf(range, request);
+      if (beginning === undefined && coversScanStart(range, request)) beginning = range;
+    }
+    if (beginning === undefined) return undefined;
+    const { records } = pageOf(beginning, request);
+    return records.length === 0 ? undefined : { records, more: true };
+  }
+}
+
+/** Converts key bytes to a Latin-1 string for use as a Map key. */
+function mapKey(key: Uint8Array): string {
+  return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
+}
+
+/** Returns deduplicated copies of the ranges, keeping the largest limit. */
+function deduplicateRanges(ranges: readonly LoadRange[]): LoadRange[] {
+  const known = new Map<string, LoadRange>();
+  for (const { start, end, revision, reverse, keysOnly, limit } of ranges) {
+    const bounds = `${mapKey(start)}\n${start.length}\n${end === undefined ? '' : mapKey(end)}`;
+    const name = `${revision} ${reverse} ${keysOnly} ${end === undefined} ${bounds}`;
+    const same = known.get(name);
+    if (same !== undefined && same.limit >= limit) continue;
+    known.set(name, {
+      start: new Uint8Array(start),
+      end: end === undefined ? undefined : new Uint8Array(end),
+      revision,
+      reverse,
+      keysOnly,
+      limit,
+    });
+  }
+  return [...known.values()];
+}
+
+function wholeRange({ start, end }: KeyRange): LoadRange {
+  return { start, end, revision: 0, reverse: false, keysOnly: false, limit: Number.POSITIVE_INFINITY };
+}
+
+/**
+ * Returns true if a range was loaded with the revision and values that the request needs. A range loaded at
+ * `NEWEST` also serves an older revision if none of its records is newer.
+ */
+function canServe(range: LoadedRange, { revision, keysOnly }: ScanRequest): boolean {
+  if (range.keysOnly && !keysOnly) return false;
+  return range.revision === revision || (range.revision === NEWEST && range.newest <= revision);
+}
+
+function contains({ start, end }: KeyRange, key: Uint8Array): boolean {
+  return compareKeys(key, start) >= 0 && (end === undefined || compareKeys(key, end) < 0);
+}
+
+function covers(range: KeyRange, start: Uint8Array, end: Uint8Array | undefined): boolean {
+  if (compareKeys(start, range.start) < 0) return false;
+  return range.end === undefined || (end !== undefined && compareKeys(end, range.end) <= 0);
+}
+
+/** Returns true if the range covers the position where the scan starts, given its direction. */
+function coversScanStart(range: KeyRange, { start, end, reverse }: ScanRequest): boolean {
+  if (!reverse) return contains(range, start);
+  if (end === undefined) return range.end === undefined;
+  return (range.end === undefined || compareKeys(end, range.end) <= 0) && compareKeys(end, range.start) > 0;
+}
+
+/** Returns the page of a preloaded range that the request selects. */
+function pageOf({ records }: LoadedRange, { start, end, reverse, limit }: ScanRequest): ScanPage {
+  const from = lowerBound(records, start);
+  const to = end === undefined ? records.length : lowerBound(records, end);
+  if (to <= from) return { records: [], more: false };
+  const selected = reverse
+    ? records.slice(Math.max(from, to - limit), to).reverse()
+    : records.slice(from, Math.min(to, from + limit));
+  return { records: selected, more: to - from > selected.length };
+}
+
+function lowerBound(records: readonly StoredRecord[], key: Uint8Array): number {
+  let low = 0;
+  let high = records.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (compareKeys(records[middle]!.key, key) < 0) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+function notLoaded(): KvError {
+  return new KvError('INTERNAL', 'a read of something that was not loaded before the entry');
+}
