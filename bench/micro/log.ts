@@ -11,7 +11,7 @@ import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { SegmentedLog } from '../../src/storage/log/segmented_log.ts';
-import type { Durability } from '../../src/storage/log/writer/batch.ts';
+import type { Durability } from '../../src/storage/log/writer/segment_space.ts';
 
 export interface LogBenchResult {
   readonly peer: string;

@@ -13,7 +13,7 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { pathToFileURL } from 'node:url';
 import { open } from 'lmdb';
-import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 
 export interface BenchRow {
   peer: string;

@@ -10,7 +10,7 @@ import {
   actionOf,
   parseAction,
 } from '../wire/commands/actions.ts';
-import type { AuthRequest, AuthStatus, UserInfo } from '../wire/messages/auth_messages.ts';
+import type { AuthRequest, AuthStatus, UserInfo } from '../wire/messages/messages.ts';
 import { hasSelection, keysOf, type SelectedKeys } from './requests/key_range.ts';
 import type { GrantKeys, RoleInfo, StoreAuth } from './types/auth_types.ts';
 import type { AuthCalls, ChannelOptions } from './types/channel.ts';

@@ -8,9 +8,7 @@
  * - Alarms are unique and sorted by (type, member).
  * - There are at most `MAX_ALARMS`.
  */
-import type { Command, Operation } from './model/command.ts';
-import type { Alarm, AlarmType } from './model/maintenance_command.ts';
-import type { Refusal } from './model/refusal.ts';
+import type { Alarm, AlarmType, Command, Operation, Refusal } from './model/command.ts';
 
 /** Affects the replicated state, so it must be equal on all nodes. */
 export const MAX_ALARMS = 1_000;

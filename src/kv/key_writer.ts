@@ -16,8 +16,7 @@ import type { LeaseTable } from './lease_table.ts';
 import type { KvEvent, TouchOp } from './model/command.ts';
 import { SPACE_USER } from './model/keyspace.ts';
 import { leaseRowKey } from './model/lease_rows.ts';
-import { MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
-import { EMPTY_BYTES } from './model/records.ts';
+import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 import type { VersionCache } from './version_cache.ts';
 

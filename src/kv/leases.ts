@@ -18,12 +18,16 @@ import type {
   LeaseRenewCommand,
   LeaseRevokeCommand,
   PutOp,
+  Refusal,
 } from './model/command.ts';
 import { keyOfLeaseRow, leaseRows } from './model/lease_rows.ts';
-import { MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimits } from './model/limits.ts';
-import { RECORD_OVERHEAD_BYTES, tombstoneBytes } from './model/records.ts';
-import type { Refusal } from './model/refusal.ts';
-import { walkRange } from './ranges/walk.ts';
+import {
+  MAX_WRITE_AMPLIFICATION_BYTES,
+  RECORD_OVERHEAD_BYTES,
+  type StateMachineLimits,
+  tombstoneBytes,
+} from './model/limits.ts';
+import { walkRange } from './ranges/txn_ranges.ts';
 import { failed } from './sessions.ts';
 
 /** The largest time to live, as in etcd: 9,000,000,000 s. */

@@ -15,8 +15,7 @@
  * - The state depends only on the commands.
  */
 
-import type { QuotaLimits } from './model/quota_command.ts';
-import type { Refusal } from './model/refusal.ts';
+import type { QuotaLimits, Refusal } from './model/command.ts';
 import { PrefixIndex } from './prefix_index.ts';
 
 /** Affects the replicated state, so it must be equal on all nodes. */

@@ -13,8 +13,7 @@
  * - Sessions, results per session and cached bytes are bounded.
  */
 import type { CommandResult, FailedResult, OperationResult, TxnResult, WriteId } from './model/command.ts';
-import { MAX_SESSION_RESULTS, type SessionLimits } from './model/limits.ts';
-import { recordBytes } from './model/records.ts';
+import { MAX_SESSION_RESULTS, recordBytes, type SessionLimits } from './model/limits.ts';
 
 export interface SessionState {
   readonly id: number;

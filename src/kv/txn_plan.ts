@@ -13,6 +13,7 @@ import type {
   PutOp,
   RangeOp,
   RangeResult,
+  Refusal,
   TouchOp,
   TxnBody,
   TxnOp,
@@ -23,15 +24,13 @@ import {
   MAX_TXN_OPERATIONS,
   MAX_VALUE_BYTES,
   MAX_WRITE_AMPLIFICATION_BYTES,
+  recordBytes,
   type StateMachineLimits,
+  tombstoneBytes,
 } from './model/limits.ts';
-import { recordBytes, tombstoneBytes } from './model/records.ts';
-import type { Refusal } from './model/refusal.ts';
 import { type QuotaGrowth, type QuotaTable, quotaBytes } from './quotas.ts';
-import { compareHolds, type ScanBudget } from './ranges/compare.ts';
 import { RangeCollector } from './ranges/range_collector.ts';
-import { PutSizeIndex, scanRange } from './ranges/txn_ranges.ts';
-import { walkRange } from './ranges/walk.ts';
+import { compareHolds, PutSizeIndex, type ScanBudget, scanRange, walkRange } from './ranges/txn_ranges.ts';
 
 /** The branch chosen for a transaction and for its nested transactions. */
 export interface BranchChoice {
@@ -136,7 +135,7 @@ export function chooseBranches(txn: TxnBody, context: PlanContext): BranchChoice
 
 /**
  * Collects the records to delete, reads the ranges before the first write, and checks revisions and sizes. A
- * put never overlaps another write (write_conflict.ts), so execution sees the same record. Of two overlapping
+ * put never overlaps another write (transactions.ts), so execution sees the same record. Of two overlapping
  * deletes, the later removes fewer keys than planned.
  */
 export function planTxn(decision: BranchChoice, context: PlanContext): TxnPlan | Refusal {

@@ -11,7 +11,7 @@
  * - A search probes a bounded number of slots, so colliding keys cannot slow it down.
  * - Shards grow and overflow one at a time, which keeps pauses short. A full shard starts over.
  */
-import { hashKey } from './model/key_order.ts';
+import { hashKey } from './model/keyspace.ts';
 
 const SHARD_BITS = 6;
 const MAX_PROBES = 32;

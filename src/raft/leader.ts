@@ -12,12 +12,17 @@
  */
 import { isSoleVoter, quorumValue } from './configuration.ts';
 import { afterCommit, syncProgress, tickDeparting } from './membership.ts';
-import { appendAsLeader, onAppendResponse, recoverLostAppends, sendHeartbeats } from './replication.ts';
-import { becomeFollower, enterRole, respondToRead } from './roles.ts';
-import { onSnapshotChunkResponse, tickSnapshot } from './snapshot_transfer.ts';
+import {
+  appendAsLeader,
+  onAppendResponse,
+  onSnapshotChunkResponse,
+  recoverLostAppends,
+  sendHeartbeats,
+  tickSnapshot,
+} from './replication.ts';
+import { becomeFollower, enterRole, respondToRead, sendTimeoutNowIfReady, tickTransfer } from './roles.ts';
 import type { Progress } from './state/progress.ts';
 import type { RaftState } from './state/state.ts';
-import { sendTimeoutNowIfReady, tickTransfer } from './transfer.ts';
 import {
   ENTRY_COMMAND,
   ENTRY_NOOP,

@@ -11,10 +11,9 @@
  */
 import { configurationProblem, encodeConfiguration, isJoint } from './configuration.ts';
 import { appendAsLeader, replicate } from './replication.ts';
-import { becomeFollower } from './roles.ts';
+import { becomeFollower, sendTimeoutNow } from './roles.ts';
 import { Progress, REPLICATE } from './state/progress.ts';
 import type { RaftState } from './state/state.ts';
-import { sendTimeoutNow } from './transfer.ts';
 import {
   type Configuration,
   type ConfigurationChange,

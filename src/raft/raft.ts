@@ -6,8 +6,14 @@
  * - All methods are synchronous.
  * - The core sends and writes only through `ready()`. types.ts documents the contract of `Ready`.
  */
-import { stepCandidate } from './candidate.ts';
-import { campaign, leaderIsAlive, onPreVoteRequest, onVoteRequest, respondToVote } from './election.ts';
+import {
+  campaign,
+  countVote,
+  leaderIsAlive,
+  onPreVoteRequest,
+  onVoteRequest,
+  respondToVote,
+} from './election.ts';
 import {
   isLeaderMessage,
   onChunkStored,
@@ -27,12 +33,10 @@ import {
   tickLeader,
 } from './leader.ts';
 import { proposeConfiguration } from './membership.ts';
-import { replicate } from './replication.ts';
-import { becomeFollower, readIndexResponse } from './roles.ts';
-import { onUnreachable } from './snapshot_transfer.ts';
+import { onUnreachable, replicate } from './replication.ts';
+import { becomeFollower, readIndexResponse, transferLeadership } from './roles.ts';
 import { PROGRESS_STATE_NAMES } from './state/progress.ts';
 import { RaftState } from './state/state.ts';
-import { transferLeadership } from './transfer.ts';
 import type {
   ConfigurationChange,
   Entry,
@@ -341,4 +345,22 @@ function stepCurrentTerm(state: RaftState, message: Message): void {
 /** Rejects a ReadIndex request, so that the sender retries with the current leader. */
 function rejectRead(state: RaftState, from: NodeId, context: number): void {
   state.send(readIndexResponse(state, from, context, 0));
+}
+
+/**
+ * The candidate and pre-candidate roles (Raft paper, section 5.2). Both count votes until they win, lose, or
+ * discover a leader.
+ *
+ * Handles a message of the current term. A pre-candidate also receives grants for the next term.
+ */
+function stepCandidate(state: RaftState, message: Message): void {
+  if (isLeaderMessage(message)) {
+    becomeFollower(state, state.term, message.from);
+    stepFollower(state, message);
+  } else if (message.type === 'voteResponse') {
+    if (state.role === 'candidate') countVote(state, message);
+  } else if (message.type === 'preVoteResponse' && state.role === 'preCandidate') {
+    const current = message.term === (message.granted ? state.term + 1 : state.term);
+    if (current) countVote(state, message);
+  }
 }

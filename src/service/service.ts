@@ -7,17 +7,9 @@
  */
 
 import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
-import type { Command, CommandResult } from '../kv/model/command.ts';
-import type { Alarm, AlarmCommand } from '../kv/model/maintenance_command.ts';
-import type { QuotaLimits } from '../kv/model/quota_command.ts';
+import type { Alarm, AlarmCommand, Command, CommandResult, QuotaLimits } from '../kv/model/command.ts';
 import type { QuotaState } from '../kv/quotas.ts';
 import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../wire/messages/auth_messages.ts';
-import type {
-  LeaseKeepAliveResponse,
-  LeasesResponse,
-  LeaseTimeToLiveResponse,
-} from '../wire/messages/lease_messages.ts';
 import type { Lineage } from '../wire/messages/lineage.ts';
 import type {
   AlarmsResponse,
@@ -29,8 +21,13 @@ import type {
   UpgradeStatus,
 } from '../wire/messages/maintenance_messages.ts';
 import type {
+  AuthRequest,
+  AuthStatus,
   GetRequest,
   GetResponse,
+  LeaseKeepAliveResponse,
+  LeasesResponse,
+  LeaseTimeToLiveResponse,
   MemberAddRequest,
   MemberAddResponse,
   MembersResponse,
@@ -39,8 +36,10 @@ import type {
   RangePageResponse,
   RangeRequest,
   RangeResponse,
+  RoleInfo,
   ScanPageRequest,
   ScanPageResponse,
+  UserInfo,
   WatchBatch,
   WatchRequest,
 } from '../wire/messages/messages.ts';

@@ -23,11 +23,12 @@ import { decodeAuthState, encodeAuthState } from './commands/auth_codec.ts';
 import { decodeLeases, encodeLeases } from './commands/lease_codec.ts';
 import {
   decodeAlarmsSection,
+  decodeQuotasSection,
   decodeTimesSection,
   encodeAlarmsSection,
+  encodeQuotasSection,
   encodeTimesSection,
 } from './commands/maintenance_codec.ts';
-import { decodeQuotasSection, encodeQuotasSection } from './commands/quota_codec.ts';
 import { decodeResult, encodeResult, MIN_RESULT_BYTES } from './commands/result_codec.ts';
 
 export const STATE_VERSION = 2;

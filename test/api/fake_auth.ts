@@ -3,7 +3,7 @@
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Identity } from '../../src/service/identity.ts';
 import type { AuthService, LoginResult } from '../../src/service/service.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../src/wire/messages/auth_messages.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../src/wire/messages/messages.ts';
 
 export class FakeAuth implements AuthService {
   readonly passwords = new Map<string, string>();

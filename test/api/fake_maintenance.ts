@@ -1,6 +1,6 @@
 /** The maintenance methods of the fake service. They record each call and return fixed data. */
 
-import type { Alarm, AlarmCommand } from '../../src/kv/model/maintenance_command.ts';
+import type { Alarm, AlarmCommand } from '../../src/kv/model/command.ts';
 import { formatPrefix } from '../../src/kv/quotas.ts';
 import type { CallOptions, QuotaService, SnapshotStream, UpgradeService } from '../../src/service/service.ts';
 import type { LogPage, LogPageRequest } from '../../src/wire/client/log_page_codec.ts';

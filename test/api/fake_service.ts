@@ -6,10 +6,15 @@
 
 import { KvError } from '../../src/foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../src/foundation/record.ts';
-import type { Command, CommandResult, KvEvent, Operation, WriteId } from '../../src/kv/model/command.ts';
-import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
-import { RangeCollector } from '../../src/kv/ranges/range_collector.ts';
-import { scansReverse } from '../../src/kv/ranges/range_selection.ts';
+import type {
+  Alarm,
+  Command,
+  CommandResult,
+  KvEvent,
+  Operation,
+  WriteId,
+} from '../../src/kv/model/command.ts';
+import { RangeCollector, scansReverse } from '../../src/kv/ranges/range_collector.ts';
 import { readRangePage } from '../../src/node/calls/reads/range_page.ts';
 import type {
   CallOptions,

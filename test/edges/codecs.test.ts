@@ -13,9 +13,11 @@ import {
   readMembers,
   readStatus,
   readStatuses,
+  readUpgradeStatus,
   writeMembers,
   writeStatus,
   writeStatuses,
+  writeUpgradeStatus,
 } from '../../src/wire/client/client_admin_codec.ts';
 import {
   readBatch,
@@ -45,7 +47,6 @@ import {
   writeAlarmsResponse,
   writeSnapshotHead,
 } from '../../src/wire/client/client_maintenance_codec.ts';
-import { readUpgradeStatus, writeUpgradeStatus } from '../../src/wire/client/client_upgrade_codec.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeEntry, EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
 import { decodeResult, encodeResult } from '../../src/wire/commands/result_codec.ts';

@@ -18,7 +18,7 @@ import {
   recordBytes,
   writeRecordHeader,
 } from '../../src/storage/log/segments/format.ts';
-import { RangeChecksums } from '../../src/storage/log/segments/range_checksums.ts';
+import { RangeChecksums } from '../../src/storage/log/segments/record_reader.ts';
 import { contents, entry, LOG_PATH, openLog, VirtualPorts } from '../storage/log/log_fixture.ts';
 import { test } from '../suite.ts';
 import { edgeParameters, edgeRuns, formatHex, guardedAsync, report } from './edge_guard.ts';

@@ -6,12 +6,14 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareRecords, copyRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { encodeRecord, RecordReader, recordSizeBound } from '../../src/storage/snapshot/record_codec.ts';
 import {
   BLOCK_HEADER_BYTES,
   encodeFooter,
   encodeHeader,
+  encodeRecord,
   extendBlocksCrc,
+  RecordReader,
+  recordSizeBound,
   sealBlock,
 } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';

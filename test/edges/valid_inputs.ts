@@ -30,8 +30,9 @@ import type {
   LeaseKeepAliveResponse,
   LeasesResponse,
   LeaseTimeToLiveResponse,
-} from '../../src/wire/messages/lease_messages.ts';
-import type { MembersResponse, NodeStatus } from '../../src/wire/messages/messages.ts';
+  MembersResponse,
+  NodeStatus,
+} from '../../src/wire/messages/messages.ts';
 import { encodeMessage } from '../../src/wire/raft_codec.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import {

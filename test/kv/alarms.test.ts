@@ -5,8 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { MAX_ALARMS } from '../../src/kv/alarms.ts';
-import type { Command, CommandResult } from '../../src/kv/model/command.ts';
-import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
+import type { Alarm, Command, CommandResult } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { compare, key, NO_ID, put, range, remove, Store, touch, txn, write } from './commands.ts';

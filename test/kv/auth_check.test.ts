@@ -5,9 +5,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../src/foundation/record.ts';
-import { AuthTable } from '../../src/kv/auth/auth.ts';
+import { AuthTable, RangeSet } from '../../src/kv/auth/auth.ts';
 import { checkCommandAccess } from '../../src/kv/auth/auth_check.ts';
-import { RangeSet } from '../../src/kv/auth/auth_ranges.ts';
 import type { Grant } from '../../src/kv/model/auth_types.ts';
 import type { Compare, Operation, PlainCommand, RangeOp, TxnOp } from '../../src/kv/model/command.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { allExpiryRows, dueKeysRange, expiryRowKey, parseExpiryRow } from '../../src/kv/expiry.ts';
 import type { KvEvent } from '../../src/kv/model/command.ts';
 import { MAX_KEY_BYTES, MAX_TXN_OPERATIONS, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
-import { findWriteConflict } from '../../src/kv/write_conflict.ts';
+import { findWriteConflict } from '../../src/kv/transactions.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import {

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { Command, KvEvent } from '../../src/kv/model/command.ts';
-import { rangeContains } from '../../src/kv/model/key_order.ts';
+import { rangeContains } from '../../src/kv/model/keyspace.ts';
 import { WatchHistoryCollector } from '../../src/kv/watch/watch_history.ts';
 import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import { text } from '../bytes.ts';

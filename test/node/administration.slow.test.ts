@@ -10,7 +10,7 @@ import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
 import { ACTIONS, type AdminAction, actionGrant, actionKey } from '../../src/wire/commands/actions.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import type { AuthRequest } from '../../src/wire/messages/auth_messages.ts';
+import type { AuthRequest } from '../../src/wire/messages/messages.ts';
 import { key, put, write } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

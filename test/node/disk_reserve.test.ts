@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { DiskReserve, type DiskReserveOptions } from '../../src/node/directory/disk_reserve.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
-import { SpaceGate } from '../../src/storage/engine/space_gate.ts';
+import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;

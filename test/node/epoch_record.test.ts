@@ -9,7 +9,7 @@ import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { makeDurableDirectory } from '../../src/storage/disk/durable_directory.ts';
+import { makeDurableDirectory } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -4,7 +4,7 @@ import { type CompactableStore, type CompactionRules, compactTarget } from '../.
 import { oldestRevisionWithinLimit } from '../../src/node/background/history_bound.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
 import { HistorySizeEstimator } from '../../src/storage/engine/history_size_estimator.ts';
-import { SpaceGate } from '../../src/storage/engine/space_gate.ts';
+import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;

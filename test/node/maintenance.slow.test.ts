@@ -1,8 +1,8 @@
 /** Tests compaction, hashes, alarms and point-in-time reads on running clusters. */
 
 import * as assert from 'uvu/assert';
+import type { Alarm } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
-import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
 import { findDiffering } from '../../src/node/calls/maintenance_service.ts';
 import type { MemberHash } from '../../src/wire/messages/maintenance_messages.ts';

@@ -14,7 +14,7 @@ import {
   isVoter,
   quorumValue,
 } from '../../src/raft/configuration.ts';
-import { ConfigurationHistory } from '../../src/raft/state/configuration_history.ts';
+import { ConfigurationHistory } from '../../src/raft/state/state.ts';
 import type { Configuration } from '../../src/raft/types.ts';
 import { codeOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';

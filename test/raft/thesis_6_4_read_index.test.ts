@@ -1,7 +1,7 @@
 /** Thesis 6.4: linearizable reads by a round of heartbeats instead of a log entry. */
 
 import * as assert from 'uvu/assert';
-import { LeaderReads, MAX_WAITING_READS } from '../../src/raft/state/read_index.ts';
+import { LeaderReads, MAX_WAITING_READS } from '../../src/raft/state/state.ts';
 import type { ReadState } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';

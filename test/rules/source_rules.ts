@@ -36,7 +36,6 @@ const REAL_PORTS = new Set([
   'src/real_ports.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/directory_lock.ts',
-  'src/storage/disk/lock_socket.ts',
   'src/storage/disk/write_guard.ts',
 ]);
 
@@ -85,14 +84,10 @@ const NOT_SIMULATED = [
   'src/sim/main.ts',
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
-  'src/storage/disk/file_lock.ts',
   'src/storage/disk/write_guard.ts',
-  'src/storage/disk/lock_holder.ts',
-  'src/storage/disk/lock_socket.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/process_memory.ts',
   'src/storage/rocksdb/',
-  'src/storage/disk/shortage.ts',
   'src/storage/tables/jobs/job_worker.ts',
   'src/storage/tables/jobs/thread_output.ts',
   'src/storage/tables/jobs/worker_runner.ts',

@@ -2,8 +2,7 @@
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import * as assert from 'uvu/assert';
-import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../src/storage/block_checksum.ts';
-import { bulkCrc32 } from '../../src/storage/bulk_checksum.ts';
+import { BlockChecksum, bulkCrc32, CHECKSUM_SCRATCH_BYTES } from '../../src/storage/block_checksum.ts';
 import { MergeMemory } from '../../src/storage/tables/merge/merge_memory.ts';
 import { test } from '../suite.ts';
 

@@ -8,10 +8,8 @@ import { join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
 import * as assert from 'uvu/assert';
 import { lockDirectory } from '../../src/storage/disk/directory_lock.ts';
-import { DiskError } from '../../src/storage/disk/disk.ts';
-import { freeBytes } from '../../src/storage/disk/free_space.ts';
-import { writeFully, writeFullySync } from '../../src/storage/disk/gathered_write.ts';
-import { NodeDisk, toDiskError } from '../../src/storage/disk/node_disk.ts';
+import { DiskError, writeFully, writeFullySync } from '../../src/storage/disk/disk.ts';
+import { freeBytes, NodeDisk, toDiskError } from '../../src/storage/disk/node_disk.ts';
 import { test } from '../suite.ts';
 import { diskConformance } from './disk_conformance.ts';
 

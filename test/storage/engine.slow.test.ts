@@ -13,7 +13,7 @@ import {
 import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
-import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
 import { seeded } from '../seeded.ts';

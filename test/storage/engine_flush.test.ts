@@ -5,7 +5,7 @@ import type { StoredRecord } from '../../src/foundation/record.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
-import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../suite.ts';
 import { AsyncTree } from './async_tree.ts';

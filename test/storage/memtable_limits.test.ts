@@ -11,9 +11,9 @@ import {
   MAX_STORED_KEY_BYTES,
   MAX_STORED_VALUE_BYTES,
   Memtable,
+  MemtablePool,
 } from '../../src/storage/memtable/memtable.ts';
 import { MAX_STAGED_BYTES } from '../../src/storage/memtable/memtable_memory.ts';
-import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { createWasmMemory, instantiateWasm } from '../../src/storage/wasm_module.ts';
 import { failureOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -3,7 +3,7 @@
  * retried.
  */
 import * as assert from 'uvu/assert';
-import { retryOnShortage } from '../../src/storage/disk/shortage.ts';
+import { retryOnShortage } from '../../src/storage/disk/node_disk.ts';
 import { test } from '../suite.ts';
 
 function systemError(code: string, syscall = 'open'): Error {

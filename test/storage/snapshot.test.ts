@@ -4,8 +4,12 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareRecords, copyRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { encodeRecord, RecordReader, recordSizeBound } from '../../src/storage/snapshot/record_codec.ts';
-import { encodeHeader } from '../../src/storage/snapshot/snapshot_format.ts';
+import {
+  encodeHeader,
+  encodeRecord,
+  RecordReader,
+  recordSizeBound,
+} from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
 import { writeSnapshot } from '../../src/storage/snapshot/snapshot_writer.ts';
 import { openPortable } from '../../src/storage/snapshot/trailer.ts';

@@ -17,7 +17,7 @@ import {
   writeRole,
   writeUser,
 } from '../../src/wire/client/client_auth_codec.ts';
-import type { AuthRequest } from '../../src/wire/messages/auth_messages.ts';
+import type { AuthRequest } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import { applyMutation, authChange, authState, mutation, plain, safeInteger } from './command_arbitraries.ts';
 

@@ -7,6 +7,7 @@ import type { StoredRecord } from '../../src/foundation/record.ts';
 import { compareAlarms } from '../../src/kv/alarms.ts';
 import type { AuthChange, AuthState, Grant } from '../../src/kv/model/auth_types.ts';
 import type {
+  Alarm,
   Command,
   CommandResult,
   Compare,
@@ -20,7 +21,6 @@ import type {
   TxnOp,
   WriteId,
 } from '../../src/kv/model/command.ts';
-import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
 import { leaseCommands, leaseId } from './lease_arbitraries.ts';
 

@@ -6,13 +6,15 @@ import * as assert from 'uvu/assert';
 import type { Command, PlainCommand } from '../../src/kv/model/command.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { EntryBuilder, EntryReader, ReusedEntry } from '../../src/wire/commands/entry_codec.ts';
 import {
   decodeLimits,
   dependsOnLimits,
+  EntryBuilder,
+  EntryReader,
   encodeLimits,
   isLimitsRecord,
-} from '../../src/wire/commands/entry_limits.ts';
+  ReusedEntry,
+} from '../../src/wire/commands/entry_codec.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { LIMITS, NO_ID, put, Store, write } from '../kv/commands.ts';
 import { anyCommand } from '../kv/random_commands.ts';

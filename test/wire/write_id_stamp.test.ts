@@ -3,9 +3,8 @@
  */
 import * as assert from 'uvu/assert';
 import type { Command, WriteId } from '../../src/kv/model/command.ts';
-import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { encodeCommand, hasEmptyWriteId, withWriteId } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
-import { hasEmptyWriteId, withWriteId } from '../../src/wire/commands/write_id_stamp.ts';
 import { test } from '../suite.ts';
 
 /** The return type makes the compiler require an entry for every command type that has an id. */

@@ -8,7 +8,7 @@ import { KnownOptions } from '../../client/requests/known_options.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { PROMETHEUS_TYPE } from '../../foundation/observability/metrics/text_format.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import type { Alarm } from '../../kv/model/maintenance_command.ts';
+import type { Alarm } from '../../kv/model/command.ts';
 import { type Caller, callerOf } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { ResponseMemory, Service } from '../../service/service.ts';

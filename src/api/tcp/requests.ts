@@ -12,7 +12,12 @@ import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { CallOptions, LoginResult, ResponseMemory, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
-import { writeMembers, writeStatus, writeStatuses } from '../../wire/client/client_admin_codec.ts';
+import {
+  writeMembers,
+  writeStatus,
+  writeStatuses,
+  writeUpgradeStatus,
+} from '../../wire/client/client_admin_codec.ts';
 import {
   readAuthRequest,
   readCredentials,
@@ -43,7 +48,6 @@ import {
   writeKeyHash,
   writeQuotasResponse,
 } from '../../wire/client/client_maintenance_codec.ts';
-import { writeUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
 import { writeLineage } from '../../wire/client/lineage_codec.ts';
 import { readLogPageRequest, writeLogPage } from '../../wire/client/log_page_codec.ts';
 import { readLease } from '../../wire/commands/lease_codec.ts';

@@ -10,9 +10,13 @@ import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import type { MemberAddresses } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
-import { readMembers, readStatus, readStatuses } from '../../wire/client/client_admin_codec.ts';
+import {
+  readMembers,
+  readStatus,
+  readStatuses,
+  readUpgradeStatus,
+} from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
-import { readUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
 import { readLineage } from '../../wire/client/lineage_codec.ts';
 import { EMPTY_LINEAGE, type Lineage } from '../../wire/messages/lineage.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';

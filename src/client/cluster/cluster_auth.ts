@@ -12,7 +12,7 @@ import {
   writeAuthRequest,
 } from '../../wire/client/client_auth_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/messages.ts';
 import type { AuthCalls, ChannelOptions } from '../types/channel.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { plainCall } from './plain_call.ts';

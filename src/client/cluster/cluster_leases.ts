@@ -15,7 +15,7 @@ import type {
   LeaseKeepAliveResponse,
   LeasesResponse,
   LeaseTimeToLiveResponse,
-} from '../../wire/messages/lease_messages.ts';
+} from '../../wire/messages/messages.ts';
 import type { ChannelOptions, LeaseCalls } from '../types/channel.ts';
 import type { CallRequest } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';

@@ -1,5 +1,5 @@
 /** Sends maintenance requests to a cluster. A change is retried only if it was definitely rejected. */
-import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
+import type { Alarm, AlarmCommand } from '../../kv/model/command.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {

@@ -1,7 +1,7 @@
 /** Public API types for users, roles and permissions. */
 import type { PermissionKind } from '../../kv/model/auth_types.ts';
 import type { AdminAction } from '../../wire/commands/actions.ts';
-import type { AuthStatus, UserInfo } from '../../wire/messages/auth_messages.ts';
+import type { AuthStatus, UserInfo } from '../../wire/messages/messages.ts';
 import type { CallOptions } from './call_types.ts';
 
 type Key = string | Uint8Array;

@@ -5,14 +5,7 @@
 
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import type { Command, CommandResult } from '../../kv/model/command.ts';
-import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
-import type {
-  LeaseKeepAliveResponse,
-  LeasesResponse,
-  LeaseTimeToLiveResponse,
-} from '../../wire/messages/lease_messages.ts';
+import type { Alarm, AlarmCommand, Command, CommandResult } from '../../kv/model/command.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -23,13 +16,20 @@ import type {
   QuotasResponse,
 } from '../../wire/messages/maintenance_messages.ts';
 import type {
+  AuthRequest,
+  AuthStatus,
   GetRequest,
   GetResponse,
+  LeaseKeepAliveResponse,
+  LeasesResponse,
+  LeaseTimeToLiveResponse,
   RangeRequest,
   RangeResponse,
   ReadLevel,
+  RoleInfo,
   ScanPageRequest,
   ScanPageResponse,
+  UserInfo,
   WatchBatch,
   WatchRequest,
 } from '../../wire/messages/messages.ts';

@@ -1,5 +1,5 @@
 /** Public API types for store maintenance: compaction, hashes, alarms and quotas. See docs/upkeep.md. */
-import type { AlarmType } from '../../kv/model/maintenance_command.ts';
+import type { AlarmType } from '../../kv/model/command.ts';
 import type { CallOptions } from './call_types.ts';
 
 type Key = string | Uint8Array;

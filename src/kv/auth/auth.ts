@@ -8,7 +8,7 @@
  * - Item counts and total size are bounded.
  * - Stored data is copied and never aliases a command's buffer.
  */
-import { compareKeys } from '../../foundation/record.ts';
+import { compareKeys, keyAfter } from '../../foundation/record.ts';
 import {
   type AuthChange,
   type AuthLimits,
@@ -21,9 +21,7 @@ import {
   SECRET_BYTES,
   type UserState,
 } from '../model/auth_types.ts';
-import type { Refusal } from '../model/refusal.ts';
-import { RangeSet } from './auth_ranges.ts';
-import { SessionOwners } from './session_owners.ts';
+import type { Refusal } from '../model/command.ts';
 
 /** A user's effective permissions, merged from all of the user's roles. */
 export interface UserPermissions {
@@ -37,7 +35,6 @@ type ChangeOf<Type extends AuthChange['type']> = Extract<AuthChange, { type: Typ
 
 const FIRST_AUTH_REVISION = 1;
 const NO_BYTES = new Uint8Array(0);
-const NO_PERMISSIONS: UserPermissions = { root: false, read: new RangeSet([]), write: new RangeSet([]) };
 /** The result of a change: applied, a no-op (`idle`), or rejected. */
 type Outcome = 'changed' | 'idle' | Refusal;
 
@@ -383,4 +380,125 @@ function utf8Bytes(text: string): number {
     size += code < 0x80 ? 1 : code < 0x800 ? 2 : code < 0x1_0000 ? 3 : 4;
   }
   return size;
+}
+
+interface CoveredRange {
+  readonly start: Uint8Array;
+  end: Uint8Array;
+}
+
+export interface KeysOrRange {
+  readonly key: Uint8Array;
+  /** If set, selects the range [key, end). Otherwise selects only `key`. */
+  readonly end: Uint8Array | undefined;
+}
+
+/**
+ * The union of granted key ranges, used to test whether a request is fully covered.
+ *
+ * Invariants:
+ * - Ranges are merged, sorted, disjoint and non-empty. A request that spans adjacent grants therefore lies in
+ *   a single range.
+ * - An empty request range is never covered.
+ */
+export class RangeSet {
+  private readonly merged: CoveredRange[] = [];
+
+  constructor(parts: Iterable<KeysOrRange>) {
+    const sorted: CoveredRange[] = [];
+    for (const { key, end } of parts) {
+      const covered = { start: key, end: end ?? keyAfter(key) };
+      if (compareKeys(covered.start, covered.end) < 0) sorted.push(covered);
+    }
+    sorted.sort((a, b) => compareKeys(a.start, b.start));
+    for (const next of sorted) {
+      const last = this.merged.at(-1);
+      if (last === undefined || compareKeys(last.end, next.start) < 0) this.merged.push(next);
+      else if (compareKeys(last.end, next.end) < 0) last.end = next.end;
+    }
+  }
+
+  coversKey(key: Uint8Array): boolean {
+    const found = this.floorRange(key);
+    return found !== undefined && compareKeys(key, found.end) < 0;
+  }
+
+  /** Whether every key of [start, end) is in the set. */
+  coversRange(start: Uint8Array, end: Uint8Array): boolean {
+    if (compareKeys(start, end) >= 0) return false;
+    const found = this.floorRange(start);
+    return found !== undefined && compareKeys(end, found.end) <= 0;
+  }
+
+  /** Returns the last range that starts at or before `key`. */
+  private floorRange(key: Uint8Array): CoveredRange | undefined {
+    let low = 0;
+    let high = this.merged.length;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      const { start } = this.merged[middle] as CoveredRange;
+      if (compareKeys(start, key) <= 0) low = middle + 1;
+      else high = middle;
+    }
+    return this.merged[low - 1];
+  }
+}
+
+const NO_PERMISSIONS: UserPermissions = { root: false, read: new RangeSet([]), write: new RangeSet([]) };
+
+const PRUNE_ABOVE = 64;
+
+/**
+ * Tracks which user owns each client session while auth is enabled.
+ *
+ * A session returns cached results to any client that repeats a sequence number, and those numbers are
+ * guessable. Only the user who opened a session may therefore use it. A session opened while auth was
+ * disabled has no owner and becomes unusable, so its client opens a new one.
+ *
+ * Invariants:
+ * - Ownership is equal on all nodes.
+ * - The map is pruned to stay within about twice the number of open sessions.
+ */
+class SessionOwners {
+  private readonly owners = new Map<number, string>();
+  private readonly isOpen: (session: number) => boolean;
+  private pruneAt = PRUNE_ABOVE;
+
+  constructor(isOpen: (session: number) => boolean) {
+    this.isOpen = isOpen;
+  }
+
+  setOwner(session: number, user: string): void {
+    this.owners.set(session, user);
+    if (this.owners.size < this.pruneAt) return;
+    for (const one of this.owners.keys()) if (!this.isOpen(one)) this.owners.delete(one);
+    this.pruneAt = 2 * this.owners.size + PRUNE_ABOVE;
+  }
+
+  /**
+   * Whether the session is open and not owned by `user`. The session table itself rejects closed sessions.
+   */
+  deniesAccess(user: string, session: number): boolean {
+    return this.isOpen(session) && this.owners.get(session) !== user;
+  }
+
+  /**
+   * Drops a deleted user's ownerships, so that a new user with the same name does not inherit the sessions.
+   */
+  removeUser(user: string): void {
+    for (const [session, owner] of this.owners) if (owner === user) this.owners.delete(session);
+  }
+
+  /** Returns the owners of the open sessions, sorted by session ID. */
+  capture(): { session: number; user: string }[] {
+    const entries: { session: number; user: string }[] = [];
+    for (const [session, user] of this.owners) if (this.isOpen(session)) entries.push({ session, user });
+    return entries.sort((a, b) => a.session - b.session);
+  }
+
+  restore(entries: readonly { readonly session: number; readonly user: string }[]): void {
+    this.owners.clear();
+    for (const { session, user } of entries) this.owners.set(session, user);
+    this.pruneAt = 2 * this.owners.size + PRUNE_ABOVE;
+  }
 }

@@ -13,10 +13,8 @@
  * - The result depends only on replicated state.
  */
 
-import type { Compare, Operation, PlainCommand, TxnBody, WriteId } from '../model/command.ts';
-import type { Refusal } from '../model/refusal.ts';
-import type { AuthTable, UserPermissions } from './auth.ts';
-import type { KeysOrRange } from './auth_ranges.ts';
+import type { Compare, Operation, PlainCommand, Refusal, TxnBody, WriteId } from '../model/command.ts';
+import type { AuthTable, KeysOrRange, UserPermissions } from './auth.ts';
 
 /** Returns the keys attached to a lease. An unknown lease has none. */
 export type LeaseKeys = (lease: bigint) => Iterable<Uint8Array>;

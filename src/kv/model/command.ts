@@ -13,7 +13,6 @@ import type { ErrorCode } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { AuthChange } from './auth_types.ts';
 import type { StateMachineLimits } from './limits.ts';
-import type { MaintenanceCommand, MaintenanceResult } from './maintenance_command.ts';
 
 /** Identifies a write for exactly-once retries (Raft thesis 6.3). Session 0 disables deduplication. */
 export interface WriteId {
@@ -134,10 +133,10 @@ export interface WriteCommand {
   readonly id: WriteId;
   readonly operation: PutOp | DeleteOp | TouchOp;
 }
-export interface OpenSessionCommand {
+interface OpenSessionCommand {
   readonly type: 'openSession';
 }
-export interface CloseSessionCommand {
+interface CloseSessionCommand {
   readonly type: 'closeSession';
   readonly session: number;
 }
@@ -147,12 +146,12 @@ export interface ExpireCommand {
   readonly keys: readonly Uint8Array[];
 }
 /** Compacts history. Versions superseded at or below `revision` become unreadable and may be deleted. */
-export interface CompactCommand {
+interface CompactCommand {
   readonly type: 'compact';
   readonly revision: number;
 }
 /** Changes users, roles or permissions. */
-export interface AuthChangeCommand {
+interface AuthChangeCommand {
   readonly type: 'authChange';
   readonly change: AuthChange;
 }
@@ -248,13 +247,13 @@ export interface TxnResult {
   readonly results: readonly OperationResult[];
 }
 export type OperationResult = PutResult | DeleteResult | TouchResult | RangeResult | TxnResult;
-export interface SessionResult {
+interface SessionResult {
   readonly type: 'session';
   readonly revision: number;
   readonly session: number;
 }
 /** Result of a lease grant. */
-export interface LeaseResult {
+interface LeaseResult {
   readonly type: 'lease';
   readonly revision: number;
   readonly lease: bigint;
@@ -268,7 +267,7 @@ export interface FailedResult {
   readonly message: string;
 }
 /** Result without a payload, such as that of expire, compact, closeSession and most lease commands. */
-export interface DoneResult {
+interface DoneResult {
   readonly type: 'done';
   readonly revision: number;
 }
@@ -305,4 +304,67 @@ export interface KvEvent {
   readonly record: StoredRecord;
   /** The replaced version, if a watcher requested it. */
   readonly previous: StoredRecord | undefined;
+}
+
+/** `nospace` rejects commands that could grow the store. `corrupt` rejects all changes to keys. */
+export type AlarmType = 'nospace' | 'corrupt';
+
+export interface Alarm {
+  readonly type: AlarmType;
+  /** ID of the affected member, or 0 if the alarm is not specific to one. */
+  readonly member: number;
+  /**
+   * True if a node raised the alarm automatically and will clear it once the cause is gone. Other alarms must
+   * be cleared manually.
+   */
+  readonly byNode: boolean;
+}
+
+/** Raises or clears an alarm. Both actions are idempotent. */
+export interface AlarmCommand {
+  readonly type: 'alarm';
+  readonly action: 'raise' | 'clear';
+  readonly alarm: Alarm;
+}
+
+/** Holds the alarm that was raised, already active or cleared. Empty if there was nothing to clear. */
+interface AlarmsResult {
+  readonly type: 'alarms';
+  readonly revision: number;
+  readonly alarms: readonly Alarm[];
+}
+
+export type MaintenanceCommand = AlarmCommand | QuotaCommand | QuotaCountedCommand;
+type MaintenanceResult = AlarmsResult;
+
+/** In each field, 0 means no limit. A quota without limits only tracks usage. */
+export interface QuotaLimits {
+  /** Maximum total size of keys and values. */
+  readonly maxBytes: number;
+  readonly maxKeys: number;
+  /** Enforced by each node separately, not during apply. */
+  readonly maxRequestsPerSecond: number;
+}
+
+export interface QuotaCommand {
+  readonly type: 'quota';
+  /** A stored key, including the keyspace byte. That byte by itself matches all user keys. */
+  readonly prefix: Uint8Array;
+  /** Undefined removes the quota, or fails with NOT_FOUND if it does not exist. */
+  readonly limits: QuotaLimits | undefined;
+}
+
+/** Reports the usage under a prefix at a revision. The leader proposes it after counting for a new quota. */
+export interface QuotaCountedCommand {
+  readonly type: 'quotaCounted';
+  readonly prefix: Uint8Array;
+  readonly revision: number;
+  readonly bytes: number;
+  readonly keys: number;
+}
+
+/** The reason why a command is rejected. It is the same on every node. */
+export interface Refusal {
+  readonly code: ErrorCode;
+  readonly message: string;
 }

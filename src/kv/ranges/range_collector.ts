@@ -11,10 +11,9 @@
  */
 import { compareKeys, copyRecord, copyWithoutValue, type StoredRecord } from '../../foundation/record.ts';
 import type { RangeSelection, SortTarget } from '../model/command.ts';
-import { recordBytes } from '../model/records.ts';
-import { hasFilter, needsNoValues } from './range_selection.ts';
+import { recordBytes } from '../model/limits.ts';
 
-export interface CollectedRange {
+interface CollectedRange {
   readonly records: readonly StoredRecord[];
   /** Whether more matching keys follow the last record. */
   readonly more: boolean;
@@ -160,4 +159,26 @@ function orderBy(target: Exclude<SortTarget, 'key'>, descending: boolean): Order
     return (a, b) => sign * compareKeys(a.value, b.value) || compareKeys(a.key, b.key);
   }
   return (a, b) => sign * (a[target] - b[target]) || compareKeys(a.key, b.key);
+}
+
+/** Whether the range must be scanned in descending key order. */
+export function scansReverse(selection: RangeSelection): boolean {
+  return selection.sortTarget === 'key' && selection.sortOrder === 'descend';
+}
+
+/** Whether the whole range must be scanned, regardless of the limit. */
+export function needsFullScan(selection: RangeSelection): boolean {
+  const { sortTarget, sortOrder, limit, counted, countOnly } = selection;
+  if (limit === 0 || counted || countOnly) return true;
+  return (sortTarget !== 'key' && sortOrder !== 'none') || hasFilter(selection);
+}
+
+/** Whether the scan can skip values. */
+export function needsNoValues({ sortTarget, keysOnly, countOnly }: RangeSelection): boolean {
+  return countOnly || (keysOnly && sortTarget !== 'value');
+}
+
+function hasFilter(selection: RangeSelection): boolean {
+  const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = selection;
+  return minModRevision !== 0 || maxModRevision !== 0 || minCreateRevision !== 0 || maxCreateRevision !== 0;
 }

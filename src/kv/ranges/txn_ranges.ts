@@ -1,15 +1,18 @@
 /**
- * Range reads inside a transaction, and estimates of how much the transaction's own puts add to their
- * results.
+ * Range reads and compares while a command is applied, and estimates of how much a transaction's own puts add
+ * to their results.
  */
-
-import { compareKeys, keyAfter, liveRecord } from '../../foundation/record.ts';
+import {
+  compareKeys,
+  type KeyRange,
+  keyAfter,
+  liveRecord,
+  type StoredRecord,
+} from '../../foundation/record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
-import type { PutOp, RangeOp, RangeResult } from '../model/command.ts';
-import { RECORD_OVERHEAD_BYTES } from '../model/records.ts';
-import { RangeCollector } from './range_collector.ts';
-import { needsFullScan, needsNoValues, scansReverse } from './range_selection.ts';
-import { walkRange } from './walk.ts';
+import type { Compare, CompareResult, PutOp, RangeOp, RangeResult } from '../model/command.ts';
+import { RECORD_OVERHEAD_BYTES } from '../model/limits.ts';
+import { needsFullScan, needsNoValues, RangeCollector, scansReverse } from './range_collector.ts';
 
 /**
  * Feeds up to `maxKeys + 1` records of a range to `collector` and returns how many were scanned. Reads at the
@@ -103,5 +106,116 @@ export class PutSizeIndex {
       else high = middle;
     }
     return low;
+  }
+}
+
+const PAGE_BYTES = 1024 * 1024;
+const PAGE_KEYS = 1024;
+/** The first page is small, because most scans that stop early stop near the start. */
+const FIRST_PAGE_KEYS = 256;
+
+interface WalkOptions extends KeyRange {
+  readonly revision: number;
+  readonly reverse: boolean;
+  /** Maximum number of keys to visit. */
+  readonly maxKeys: number;
+  /** Called before each page to decide whether to load values. */
+  readonly withValues: () => boolean;
+}
+
+/**
+ * Iterates over the live keys of a range, holding only one page in memory at a time.
+ *
+ * Calls `visit` for each record until it returns false, and returns the number of records visited. Each
+ * record is a view, valid only during the callback.
+ * REQUIRES: the range is loaded, and no write happens during the scan.
+ */
+export function walkRange(
+  engine: KvEngine,
+  walk: WalkOptions,
+  visit: (record: StoredRecord) => boolean,
+): number {
+  const { revision, reverse, maxKeys, withValues } = walk;
+  let { start, end } = walk;
+  let seen = 0;
+  while (seen < maxKeys) {
+    const limit = Math.min(maxKeys - seen, seen === 0 ? FIRST_PAGE_KEYS : PAGE_KEYS);
+    const keysOnly = !withValues();
+    const page = engine.page({ start, end, revision, reverse, limit, maxBytes: PAGE_BYTES, keysOnly });
+    for (const record of page.records) {
+      seen++;
+      if (!visit(record)) return seen;
+    }
+    const last = page.records.at(-1);
+    if (!page.more || last === undefined) break;
+    if (reverse) end = new Uint8Array(last.key);
+    else start = keyAfter(last.key);
+  }
+  return seen;
+}
+
+/** Remaining number of keys that a transaction may scan. */
+export interface ScanBudget {
+  keys: number;
+}
+
+/**
+ * Evaluates transaction compares with etcd v3 semantics.
+ *
+ * For a missing key, every value comparison is false and every other target is 0. A range comparison must
+ * hold for every key. An empty range compares like a missing key.
+ *
+ * Evaluates a compare against the current state. Returns undefined if its range exceeds the scan budget.
+ * REQUIRES: the compared keys are loaded, and `revision` is the latest.
+ */
+export function compareHolds(
+  compare: Compare,
+  engine: KvEngine,
+  revision: number,
+  budget: ScanBudget,
+): boolean | undefined {
+  const { end } = compare;
+  if (end === undefined) return recordHolds(compare, liveRecord(engine.latest(compare.key)));
+  let holds = true;
+  const walk = {
+    start: compare.key,
+    end,
+    revision,
+    reverse: false,
+    maxKeys: budget.keys + 1,
+    withValues: () => compare.target === 'value',
+  };
+  const seen = walkRange(engine, walk, (record) => {
+    holds = --budget.keys >= 0 && recordHolds(compare, record);
+    return holds;
+  });
+  if (budget.keys < 0) return undefined;
+  return seen === 0 ? recordHolds(compare, undefined) : holds;
+}
+
+/** Evaluates a compare against one live record. `record` is undefined for a missing key. */
+function recordHolds(compare: Compare, record: StoredRecord | undefined): boolean {
+  if (compare.target === 'value') {
+    return record !== undefined && relationHolds(compare.result, compareKeys(record.value, compare.value));
+  }
+  if (compare.target === 'lease') {
+    // Compare lease IDs as signed 64-bit integers, matching storage and etcd.
+    const lease = BigInt.asIntN(64, record?.lease ?? 0n);
+    const wanted = BigInt.asIntN(64, compare.lease);
+    return relationHolds(compare.result, lease === wanted ? 0 : lease < wanted ? -1 : 1);
+  }
+  return relationHolds(compare.result, (record?.[compare.target] ?? 0) - compare.number);
+}
+
+function relationHolds(relation: CompareResult, order: number): boolean {
+  switch (relation) {
+    case '=':
+      return order === 0;
+    case '!=':
+      return order !== 0;
+    case '>':
+      return order > 0;
+    case '<':
+      return order < 0;
   }
 }

@@ -12,8 +12,8 @@
  */
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
-import { equalKeys } from '../model/key_order.ts';
-import { recordBytes } from '../model/records.ts';
+import { equalKeys } from '../model/keyspace.ts';
+import { recordBytes } from '../model/limits.ts';
 
 export interface WatchHistoryOptions {
   readonly fromRevision: number;

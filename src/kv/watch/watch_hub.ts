@@ -15,8 +15,8 @@
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
-import { equalKeys } from '../model/key_order.ts';
-import { EventQueue, eventBytes } from './event_queue.ts';
+import { equalKeys } from '../model/keyspace.ts';
+import { recordBytes } from '../model/limits.ts';
 import { type WatchedRange, WatcherIndex } from './watcher_index.ts';
 
 export interface WatcherOptions {
@@ -58,9 +58,9 @@ export interface LaggingWatcher {
   readonly fromRevision: number;
   readonly prevKv: boolean;
 }
-export type CatchUpState = 'synced' | 'lagging' | 'paused' | 'ended';
+type CatchUpState = 'synced' | 'lagging' | 'paused' | 'ended';
 
-export interface WatchHubOptions {
+interface WatchHubOptions {
   /** The state machine or a stand-in. Its `revision` must be updated before `publish` is called. */
   readonly store: { readonly revision: number; readonly oldestWatchable: number };
   /** Maximum bytes queued across all watchers. A watcher that would exceed it becomes lagging. */
@@ -408,4 +408,76 @@ function isSuccessor(start: Uint8Array, end: Uint8Array): boolean {
 function withoutPrevious(events: readonly KvEvent[]): readonly KvEvent[] {
   if (!events.some((event) => event.previous !== undefined)) return events;
   return events.map(({ type, record }) => ({ type, record, previous: undefined }));
+}
+
+interface QueuedRevision {
+  readonly revision: number;
+  readonly events: readonly KvEvent[];
+  readonly bytes: number;
+}
+interface QueuedBatch {
+  /** The last revision in the batch. */
+  readonly revision: number;
+  readonly events: readonly KvEvent[];
+}
+
+/**
+ * Queues events for a slow watcher, grouped by revision.
+ *
+ * Invariant: revisions are dequeued in FIFO order and never split.
+ */
+class EventQueue {
+  private revisions: QueuedRevision[] = [];
+  private head = 0;
+  private queuedBytes = 0;
+
+  /** Total size of the queued events. */
+  get bytes(): number {
+    return this.queuedBytes;
+  }
+
+  /** REQUIRES: `revision` is above all queued revisions, and `bytes` is `eventBytes(events)`. */
+  push(revision: number, events: readonly KvEvent[], bytes: number): void {
+    this.revisions.push({ revision, events, bytes });
+    this.queuedBytes += bytes;
+  }
+
+  /**
+   * Dequeues the oldest revisions into one batch until it reaches `maxBytes`. Returns undefined if the queue
+   * is empty.
+   */
+  take(maxBytes: number): QueuedBatch | undefined {
+    const first = this.revisions[this.head];
+    if (first === undefined) return undefined;
+    let { revision, events, bytes } = first;
+    this.head++;
+    if (bytes < maxBytes && this.head < this.revisions.length) {
+      const joined = [...events];
+      for (let next = this.revisions[this.head]; next !== undefined && bytes < maxBytes; ) {
+        for (const event of next.events) joined.push(event);
+        revision = next.revision;
+        bytes += next.bytes;
+        next = this.revisions[++this.head];
+      }
+      events = joined;
+    }
+    this.queuedBytes -= bytes;
+    if (this.head === this.revisions.length) this.clear();
+    return { revision, events };
+  }
+
+  clear(): void {
+    this.revisions = [];
+    this.head = 0;
+    this.queuedBytes = 0;
+  }
+}
+
+/** Returns the size of events as counted against queue limits. */
+function eventBytes(events: readonly KvEvent[]): number {
+  let bytes = 0;
+  for (const { record, previous } of events) {
+    bytes += recordBytes(record) + (previous === undefined ? 0 : recordBytes(previous));
+  }
+  return bytes;
 }

@@ -10,7 +10,7 @@
  * - `greatestEnd` is up to date in every node.
  */
 import { compareKeys } from '../../foundation/record.ts';
-import { equalKeys, hashKey } from '../model/key_order.ts';
+import { equalKeys, hashKey } from '../model/keyspace.ts';
 
 export interface WatchedRange {
   /** A unique safe integer. */

@@ -11,7 +11,7 @@
  */
 
 import type { Clock } from '../../foundation/ports.ts';
-import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
+import type { Alarm, AlarmCommand } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
 import type { ClusterSpace } from './cluster_space.ts';

@@ -21,7 +21,7 @@ import type { AuthService, CallOptions, LoginResult } from '../../service/servic
 import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';
 import type { ClientCommandLimits } from '../../wire/commands/command_codec.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/messages.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { ClaimedRoles } from './auth/claimed_roles.ts';

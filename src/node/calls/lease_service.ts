@@ -19,7 +19,7 @@ import type {
   LeaseKeepAliveResponse,
   LeasesResponse,
   LeaseTimeToLiveResponse,
-} from '../../wire/messages/lease_messages.ts';
+} from '../../wire/messages/messages.ts';
 import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import type { AuthGate } from './auth/auth_gate.ts';

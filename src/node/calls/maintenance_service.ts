@@ -7,9 +7,8 @@
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
-import type { CommandResult, PlainCommand } from '../../kv/model/command.ts';
+import type { Alarm, AlarmCommand, CommandResult, PlainCommand } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
-import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import { throwIfFailed } from '../../service/failed_result.ts';

@@ -7,7 +7,7 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import type { QuotaLimits } from '../../kv/model/quota_command.ts';
+import type { QuotaLimits } from '../../kv/model/command.ts';
 import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { CallOptions, QuotaService } from '../../service/service.ts';

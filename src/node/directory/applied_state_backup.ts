@@ -18,7 +18,7 @@ import type { AppliedState } from '../../foundation/record.ts';
 import type { Configuration } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import { isNoSpace } from '../../storage/log/segments/storage_failure.ts';
+import { isNoSpace } from '../../storage/log/segments/segment.ts';
 import { asStorageError } from './storage_error.ts';
 
 const FILE_NAME = 'applied.state';

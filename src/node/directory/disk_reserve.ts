@@ -23,7 +23,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import type { SpaceGate } from '../../storage/engine/space_gate.ts';
+import type { SpaceGate } from '../../storage/engine/write_throttle.ts';
 
 const MIB = 1024 * 1024;
 const NAME = 'reserve';

@@ -27,7 +27,7 @@ import type { Config } from '../../foundation/settings/config.ts';
 import { StateMachine } from '../../kv/state_machine.ts';
 import type { Configuration } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';

@@ -12,7 +12,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { RESTORE_DIRECTORY } from '../directory/node_storage.ts';
 import { asStorageError } from '../directory/storage_error.ts';

@@ -21,12 +21,11 @@ import { type KvState, StateMachine } from '../../kv/state_machine.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
 import { openTree } from '../../storage/open_tree.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
-import { EntryReader } from '../../wire/commands/entry_codec.ts';
-import { dependsOnLimits } from '../../wire/commands/entry_limits.ts';
+import { dependsOnLimits, EntryReader } from '../../wire/commands/entry_codec.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { readsOf } from '../replication/entry_reads.ts';
 

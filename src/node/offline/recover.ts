@@ -20,7 +20,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { linkTree } from '../../storage/tables/linked_tree.ts';

@@ -12,10 +12,9 @@
 import type { MaybePromise } from '../../foundation/record.ts';
 import { parseExpiryRow } from '../../kv/expiry.ts';
 import type { Command, Operation } from '../../kv/model/command.ts';
-import { rangeContains } from '../../kv/model/key_order.ts';
-import { SPACE_SYSTEM, SPACE_USER } from '../../kv/model/keyspace.ts';
+import { rangeContains, SPACE_SYSTEM, SPACE_USER } from '../../kv/model/keyspace.ts';
 import { keyOfLeaseRow } from '../../kv/model/lease_rows.ts';
-import { walkRange } from '../../kv/ranges/walk.ts';
+import { walkRange } from '../../kv/ranges/txn_ranges.ts';
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import { NEWEST } from '../../storage/engine/prefetch.ts';

@@ -18,8 +18,7 @@ import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { Entry, ProposeResult } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Acknowledgement } from '../../service/write_stages.ts';
-import { EntryBuilder } from '../../wire/commands/entry_codec.ts';
-import { dependsOnLimits, encodeLimits } from '../../wire/commands/entry_limits.ts';
+import { dependsOnLimits, EntryBuilder, encodeLimits } from '../../wire/commands/entry_codec.ts';
 import { STOPPING } from '../stop_reason.ts';
 import type { SlowWrites } from './slow_writes.ts';
 
@@ -89,7 +88,7 @@ export class Proposals {
    */
   committed = 0;
   failed = 0;
-  /** The limits attached to entries that this node proposes, and their encoding (entry_limits.ts). */
+  /** The limits attached to entries that this node proposes, and their encoding (entry_codec.ts). */
   readonly limits: StateMachineLimits;
   readonly encodedLimits: Uint8Array;
 

@@ -29,8 +29,7 @@ import {
   textBytes,
   writePlainPut,
 } from '../../wire/commands/command_codec.ts';
-import { EntryReader, ReusedEntry } from '../../wire/commands/entry_codec.ts';
-import { dependsOnLimits } from '../../wire/commands/entry_limits.ts';
+import { dependsOnLimits, EntryReader, ReusedEntry } from '../../wire/commands/entry_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { Health } from '../health.ts';
 import type { Waiters } from '../waiters.ts';

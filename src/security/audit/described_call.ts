@@ -11,7 +11,7 @@ import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import type { ServiceCall } from '../../service/pipeline.ts';
 import { writtenCommand } from '../../service/written_command.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
-import type { AuthRequest } from '../../wire/messages/auth_messages.ts';
+import type { AuthRequest } from '../../wire/messages/messages.ts';
 import { AffectedKeys } from './affected_keys.ts';
 import { jsonBytes, textField } from './audit_text.ts';
 

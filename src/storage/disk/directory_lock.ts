@@ -2,9 +2,9 @@
  * Locks a directory exclusively across processes, containers that share a volume, and hosts that share it
  * over NFS.
  *
- * The LOCK file (docs/formats/lock.md) carries a kernel file lock (file_lock.ts) and identifies the holder.
+ * The LOCK file (docs/formats/lock.md) carries a kernel file lock and identifies the holder.
  * The directory itself carries one too, which removing LOCK does not lift.
- * If file locks are unavailable, a socket in the directory is used instead (lock_socket.ts). The kernel
+ * If file locks are unavailable, a socket in the directory is used instead. The kernel
  * releases all when the holder dies, so leftover files never block a store.
  *
  * Earlier releases use neither, so this module also honors their two mechanisms:
@@ -13,22 +13,16 @@
  * - The PID in LOCK, valid within one PID namespace.
  */
 
+import { execFile, spawn, spawnSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
-import { join } from 'node:path';
+import { connect, createServer, type Server } from 'node:net';
+import { hostname, tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../../foundation/errors.ts';
 import { DiskError } from './disk.ts';
-import { createLockedSync, type FileLock, isSameFile, openLocked } from './file_lock.ts';
-import {
-  errnoOf,
-  type Holder,
-  holderLiveness,
-  type LockKind,
-  readHolder,
-  thisProcess,
-} from './lock_holder.ts';
-import { claimSocket, hasLiveSocket, listen, type Release, stopListening } from './lock_socket.ts';
 import type { HeldLock } from './write_guard.ts';
 
 /**
@@ -38,7 +32,7 @@ import type { HeldLock } from './write_guard.ts';
 const FIRST_WAIT_MS = 10;
 const LAST_WAIT_MS = 1_280;
 
-export interface LockOptions {
+interface LockOptions {
   /**
    * Whether to also bind the abstract socket or named pipe, if the platform has one. Only tests disable this.
    */
@@ -277,4 +271,420 @@ function abstractSocketName(path: string): string | undefined {
   if (process.platform !== 'linux' && process.platform !== 'win32') return undefined;
   const { dev, ino } = fs.statSync(path, { bigint: true });
   return `${process.platform === 'linux' ? '\0' : '\\\\.\\pipe\\'}kvorum-${dev}-${ino}`;
+}
+
+/** O_EXLOCK of the BSDs and macOS, and libuv's flag of that name for Windows. */
+const LOCK_AT_OPEN: Readonly<Partial<Record<NodeJS.Platform, number>>> = {
+  darwin: 0x20,
+  freebsd: 0x20,
+  openbsd: 0x20,
+  netbsd: 0x20,
+  win32: 0x10000000,
+};
+
+const OPEN_OR_CREATE = fs.constants.O_RDWR | fs.constants.O_CREAT;
+
+/** Error codes with which `open` reports that the lock is already held. */
+const LOCK_HELD_CODES = ['EAGAIN', 'EWOULDBLOCK', 'EBUSY'];
+
+/**
+ * An exclusive kernel lock on a file, held while this process keeps the file open: flock(2), or a non-shared
+ * open on Windows. It works across network and PID namespaces, and across hosts over NFS. The kernel releases
+ * it when the holder exits for any reason. A paused holder keeps it.
+ *
+ * Node has no flock binding. macOS and the BSDs lock through an open(2) flag. On Linux, the `flock` command
+ * (util-linux, busybox) locks a descriptor that it inherits. The lock belongs to the open file description,
+ * so it outlives the command. Node opens files with O_CLOEXEC, so no other child inherits it.
+ *
+ * The result of a lock attempt. `unlocked` means that the file is open but locking is unavailable, for the
+ * reason in `why`.
+ */
+type FileLock =
+  | { readonly state: 'locked'; readonly fd: number }
+  | { readonly state: 'unlocked'; readonly fd: number; readonly why: string }
+  | { readonly state: 'held'; readonly fd: number | undefined };
+
+/**
+ * Opens or creates the file and locks it without waiting. If the result is `held`, no descriptor stays open.
+ */
+async function openLocked(path: string, flags = OPEN_OR_CREATE): Promise<FileLock> {
+  for (;;) {
+    const lock = lockAtOpen(path, flags) ?? (await lockByCommand(path, flags));
+    // A holder unlinks its file before unlocking it. A lock on an unlinked file excludes nobody, so retry.
+    const isCurrent = lock.fd === undefined || isSameFile(path, lock.fd);
+    if (lock.fd !== undefined && (lock.state === 'held' || !isCurrent)) fs.closeSync(lock.fd);
+    if (isCurrent) return lock;
+  }
+}
+
+/** Creates the file and locks it, blocking the thread. Returns undefined if it exists or cannot be locked. */
+function createLockedSync(path: string): number | undefined {
+  const lockFlag = LOCK_AT_OPEN[process.platform];
+  let fd: number;
+  try {
+    fd = fs.openSync(path, OPEN_OR_CREATE | fs.constants.O_EXCL | (lockFlag ?? 0), 0o600);
+  } catch {
+    // The caller gives the directory up, whatever the reason.
+    return undefined;
+  }
+  if (lockFlag !== undefined) return fd;
+  if (spawnSync('flock', ['-n', '3'], { stdio: ['ignore', 'ignore', 'ignore', fd] }).status === 0) return fd;
+  fs.closeSync(fd);
+  return undefined;
+}
+
+/** Locks through an open flag. Returns undefined if the platform or file system does not support that. */
+function lockAtOpen(path: string, openFlags: number): FileLock | undefined {
+  const lockFlag = LOCK_AT_OPEN[process.platform];
+  if (lockFlag === undefined) return undefined;
+  const flags = openFlags | lockFlag | (fs.constants.O_NONBLOCK ?? 0);
+  const fd = openUnlessInUse(path, flags);
+  if (fd === undefined) return { state: 'held', fd };
+  // If a second open also succeeds, the file system ignores the flag.
+  const second = openUnlessInUse(path, flags);
+  if (second === undefined) return { state: 'locked', fd };
+  fs.closeSync(second);
+  fs.closeSync(fd);
+  return undefined;
+}
+
+async function lockByCommand(path: string, flags: number): Promise<FileLock> {
+  const fd = fs.openSync(path, flags, 0o600);
+  try {
+    const { status, complaint } = await runFlock(fd);
+    if (status === 0) return { state: 'locked', fd };
+    if (status === 1 && complaint === '') return { state: 'held', fd };
+    return { state: 'unlocked', fd, why: complaint || `flock ended with ${status}` };
+  } catch (error) {
+    fs.closeSync(fd);
+    throw error;
+  }
+}
+
+function openUnlessInUse(path: string, flags: number): number | undefined {
+  try {
+    return fs.openSync(path, flags, 0o600);
+  } catch (error) {
+    if (LOCK_HELD_CODES.includes(errnoOf(error))) return undefined;
+    throw error;
+  }
+}
+
+/** Returns true if `path` still refers to the open file. */
+function isSameFile(path: string, fd: number): boolean {
+  const open = fs.fstatSync(fd, { bigint: true });
+  const atPath = fs.statSync(path, { bigint: true, throwIfNoEntry: false });
+  return atPath !== undefined && atPath.ino === open.ino && atPath.dev === open.dev;
+}
+
+/**
+ * Runs `flock` on the descriptor. Resolves with status 'missing' if the command is absent or not permitted.
+ * Rejects on other spawn errors (out of descriptors or memory), which may be transient.
+ */
+function runFlock(fd: number): Promise<{ readonly status: number | string; readonly complaint: string }> {
+  return new Promise((resolve, reject) => {
+    const failed = (error: unknown): void => {
+      const missing = ['ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED'].includes(errnoOf(error));
+      if (missing)
+        resolve({ status: 'missing', complaint: `the command flock cannot be run (${errnoOf(error)})` });
+      else reject(error);
+    };
+    try {
+      const child = spawn('flock', ['-n', '3'], { stdio: ['ignore', 'ignore', 'pipe', fd] });
+      let stderr = '';
+      child.stderr?.setEncoding('utf8').on('data', (text: string) => {
+        stderr += text;
+      });
+      child.once('error', failed);
+      child.once('close', (code, signal) =>
+        resolve({ status: code ?? signal ?? '', complaint: stderr.trim() }),
+      );
+    } catch (error) {
+      failed(error);
+    }
+  });
+}
+
+/** The locking mechanism that a holder uses. Empty if an earlier release wrote LOCK. */
+type LockKind = 'file' | 'socket' | 'process' | '';
+
+interface Holder {
+  readonly pid: number;
+  /**
+   * Start time in clock ticks since boot (field 22 of /proc/PID/stat), used to detect PID reuse. Empty
+   * without /proc.
+   */
+  readonly startTime: string;
+  readonly bootId: string;
+  /** The namespace in which `pid` is valid. Empty if unknown. */
+  readonly pidNamespace: string;
+  /** The hostname, usually a container name. Used only in messages. */
+  readonly host: string;
+  readonly lock: LockKind;
+}
+
+const LSOF_TIMEOUT_MS = 5_000;
+
+/**
+ * Returns an error's `code`, or ''. Avoids `instanceof Error`, which fails for Node's errors in test runners
+ * that use VM contexts.
+ */
+function errnoOf(error: unknown): string {
+  return typeof error === 'object' && error !== null && 'code' in error ? String(error.code) : '';
+}
+
+function readText(path: string): string | undefined {
+  try {
+    return fs.readFileSync(path, 'utf8');
+  } catch (error) {
+    // Windows reports EBUSY because a locked file cannot be read.
+    if (['ENOENT', 'ESRCH', 'EBUSY'].includes(errnoOf(error))) return undefined;
+    throw error;
+  }
+}
+
+/**
+ * Returns a process's start time, or undefined if it is gone or a zombie (field 3), so that an unreaped
+ * process cannot keep a store locked. Fields are counted from the last ')' because the command name in field
+ * 2 may contain spaces and parentheses.
+ */
+function startTimeOf(pid: number): string | undefined {
+  const stat = readText(`/proc/${pid}/stat`);
+  const fields = stat?.slice(stat.lastIndexOf(')') + 2).split(' ');
+  return fields === undefined || /^[ZXx]$/.test(fields[0]!) ? undefined : fields[19];
+}
+
+function thisProcess(): Omit<Holder, 'lock'> {
+  const linux = process.platform === 'linux';
+  return {
+    pid: process.pid,
+    startTime: (linux ? startTimeOf(process.pid) : undefined) ?? '',
+    bootId: (linux ? readText('/proc/sys/kernel/random/boot_id') : undefined)?.trim() ?? '',
+    pidNamespace: linux ? fs.readlinkSync('/proc/self/ns/pid') : '',
+    host: hostname(),
+  };
+}
+
+/**
+ * Reads the holder recorded in LOCK (docs/formats/lock.md) and checks whether that process is still running.
+ *
+ * Invariant: a process is reported as dead only if that is certain.
+ *
+ * Parses LOCK. Returns undefined if it is missing or invalid, for example after a crash during the write.
+ */
+function readHolder(lockFile: string): Holder | undefined {
+  let value: unknown;
+  try {
+    value = JSON.parse(readText(lockFile) ?? 'null');
+  } catch (error) {
+    if (error instanceof SyntaxError) return undefined;
+    throw error;
+  }
+  if (typeof value !== 'object' || value === null) return undefined;
+  const fields = new Map<string, unknown>(Object.entries(value));
+  const pid = fields.get('pid');
+  if (typeof pid !== 'number' || !Number.isSafeInteger(pid) || pid <= 0) return undefined;
+  const [startTime, bootId] = [fields.get('startTime'), fields.get('bootId')];
+  if (typeof startTime !== 'string' || typeof bootId !== 'string') return undefined;
+  const text = (name: string): string => {
+    const field = fields.get(name);
+    return typeof field === 'string' ? field : '';
+  };
+  const lock = (['file', 'socket', 'process'] as const).find((kind) => kind === text('lock')) ?? '';
+  return { pid, startTime, bootId, pidNamespace: text('pidNamespace'), host: text('host'), lock };
+}
+
+/** Checks whether the holder is still running. Returns `unknown` if it is in another PID namespace. */
+async function holderLiveness(holder: Holder, lockFile: string): Promise<'alive' | 'dead' | 'unknown'> {
+  const me = thisProcess();
+  if (holder.bootId !== me.bootId) return 'dead';
+  if (me.startTime !== '') {
+    if (!['', me.pidNamespace].includes(holder.pidNamespace)) return 'unknown';
+    return startTimeOf(holder.pid) === holder.startTime ? 'alive' : 'dead';
+  }
+  try {
+    process.kill(holder.pid, 0);
+  } catch (error) {
+    // EPERM means that the process exists but belongs to another user.
+    if (errnoOf(error) === 'ESRCH') return 'dead';
+  }
+  return (await hasDirectoryOpen(holder, lockFile)) ? 'alive' : 'dead';
+}
+
+/**
+ * Returns true if the process has a file open in the directory of `lockFile`, or if that cannot be
+ * determined. Every holder has one, so this detects a PID reused after a power loss. LOCK itself does not
+ * count for holders from earlier releases: they do not keep it open, but contenders do.
+ */
+async function hasDirectoryOpen({ pid, lock }: Holder, lockFile: string): Promise<boolean> {
+  const path = fs.realpathSync(lockFile);
+  const files = await openFilesOf(pid);
+  const isSibling = (file: string): boolean => file !== path && file.startsWith(join(dirname(path), '/'));
+  return files?.some((file) => isSibling(file) || (lock !== '' && file === path)) ?? true;
+}
+
+async function openFilesOf(pid: number): Promise<readonly string[] | undefined> {
+  try {
+    if (fs.existsSync('/proc/self/fd')) {
+      const links = fs.readdirSync(`/proc/${pid}/fd`).map((fd) => `/proc/${pid}/fd/${fd}`);
+      return links.flatMap((link) => (fs.existsSync(link) ? [fs.readlinkSync(link)] : []));
+    }
+  } catch {
+    // The process belongs to another user or is exiting.
+    return undefined;
+  }
+  return new Promise((resolve) => {
+    const options = { timeout: LSOF_TIMEOUT_MS, maxBuffer: 64 * 1024 * 1024 };
+    // With -Fn, lsof prints one line per file: 'n' followed by the path.
+    execFile('lsof', ['-nPw', '-Fn', '-p', String(pid)], options, (error, stdout) => {
+      const lines = stdout.split('\n').filter((line) => line.startsWith('n'));
+      resolve(error !== null && lines.length === 0 ? undefined : lines.map((line) => line.slice(1)));
+    });
+  });
+}
+
+const HOLDER_DIRECTORY = 'LOCK.socket';
+/** The socket path limit on macOS (107 on Linux). Node silently truncates longer paths. */
+const MAX_SOCKET_PATH_BYTES = 103;
+
+const LOST_RACE_CODES = ['ENOTEMPTY', 'EEXIST', 'ENOENT'];
+
+const newId = (): string => randomBytes(6).toString('hex');
+
+type Release = () => Promise<void>;
+
+/** Listens on a local socket. Returns undefined if the address is in use. */
+export function listen(path: string): Promise<Server | undefined> {
+  return new Promise((resolve, reject) => {
+    const server = createServer((socket) => socket.destroy());
+    server.once('error', (error) => {
+      if (errnoOf(error) === 'EADDRINUSE') resolve(undefined);
+      else reject(error);
+    });
+    // `exclusive`: a cluster worker must not share its parent's socket.
+    server.listen({ path, exclusive: true }, () => {
+      server.unref();
+      resolve(server);
+    });
+  });
+}
+
+function stopListening(server: Server): Promise<void> {
+  return new Promise((resolve) => {
+    server.close(() => resolve());
+  });
+}
+
+/**
+ * Locks a directory with a Unix socket inside it, for systems without file locks. While the holder is alive,
+ * even if paused, any process on the host that can access the directory can connect, regardless of
+ * namespaces. Once the holder is dead, the kernel refuses connections.
+ *
+ *     LOCK.socket/ID   the holder's socket
+ *     LOCK.ID/ID       a contender's socket, until it wins or gives up
+ *
+ * A contender listens in a private directory and renames that to LOCK.socket. The rename succeeds only if
+ * LOCK.socket is missing or empty, so one contender wins and is already listening. A stale socket is removed
+ * by its unique name, so a live one is never removed by mistake. The holder may remove all other LOCK.ID
+ * directories, because their contenders have lost.
+ *
+ * Acquires the socket lock. Returns undefined if another opener holds it. Throws if the file system is full
+ * or does not support sockets.
+ */
+async function claimSocket(directory: string): Promise<Release | undefined> {
+  if (await hasLiveSocket(directory)) return undefined;
+  const id = newId();
+  const privateDirectory = join(directory, `LOCK.${id}`);
+  fs.mkdirSync(privateDirectory, { mode: 0o700 });
+  let server: Server | undefined;
+  const cleanUp = async (): Promise<void> => {
+    if (server !== undefined) await stopListening(server);
+    fs.rmSync(privateDirectory, { recursive: true, force: true });
+  };
+  try {
+    server = await withShortPath(directory, (short) => listen(join(short, `LOCK.${id}`, id)));
+    fs.renameSync(privateDirectory, join(directory, HOLDER_DIRECTORY));
+    // Check that the socket still exists. An earlier winner may have deleted it while cleaning up our
+    // directory.
+    fs.accessSync(join(directory, HOLDER_DIRECTORY, id));
+  } catch (error) {
+    const isLost = LOST_RACE_CODES.includes(errnoOf(error)) || !fs.existsSync(privateDirectory);
+    await cleanUp();
+    if (isLost) return undefined;
+    throw error;
+  }
+  return async () => {
+    fs.rmSync(join(directory, HOLDER_DIRECTORY, id), { force: true });
+    removeIfEmpty(join(directory, HOLDER_DIRECTORY));
+    await cleanUp();
+  };
+}
+
+/** Returns true if a live process holds the socket lock. Removes stale sockets. */
+async function hasLiveSocket(directory: string): Promise<boolean> {
+  const holders = join(directory, HOLDER_DIRECTORY);
+  for (const name of namesIn(holders)) {
+    if (await withShortPath(directory, (short) => isListening(join(short, HOLDER_DIRECTORY, name))))
+      return true;
+    fs.rmSync(join(holders, name), { force: true });
+  }
+  removeIfEmpty(holders);
+  return false;
+}
+
+function namesIn(directory: string): readonly string[] {
+  try {
+    return fs.readdirSync(directory);
+  } catch (error) {
+    if (errnoOf(error) === 'ENOENT') return [];
+    throw error;
+  }
+}
+
+function removeIfEmpty(directory: string): void {
+  try {
+    fs.rmdirSync(directory);
+  } catch (error) {
+    if (!LOST_RACE_CODES.includes(errnoOf(error))) throw error;
+  }
+}
+
+/**
+ * Returns false only if the connection is refused or the socket does not exist. Other errors prove nothing: a
+ * paused holder's backlog may be full (EAGAIN).
+ */
+function isListening(path: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect(path, () => {
+      socket.destroy();
+      resolve(true);
+    });
+    socket.once('error', (error) =>
+      resolve(!['ECONNREFUSED', 'ENOENT', 'ENOTSOCK'].includes(errnoOf(error))),
+    );
+  });
+}
+
+/**
+ * Calls `use` with a path to the directory that is short enough for socket addresses. If the real path is too
+ * long, uses /proc/self/fd on Linux and a temporary symlink elsewhere.
+ */
+async function withShortPath<T>(directory: string, use: (path: string) => Promise<T>): Promise<T> {
+  if (Buffer.byteLength(join(directory, `LOCK.${newId()}`, newId())) <= MAX_SOCKET_PATH_BYTES)
+    return use(directory);
+  if (process.platform === 'linux') {
+    const fd = fs.openSync(directory, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY);
+    try {
+      return await use(`/proc/self/fd/${fd}`);
+    } finally {
+      fs.closeSync(fd);
+    }
+  }
+  const link = join(tmpdir(), `kv-${newId()}`);
+  fs.symlinkSync(fs.realpathSync(directory), link);
+  try {
+    return await use(link);
+  } finally {
+    fs.rmSync(link);
+  }
 }

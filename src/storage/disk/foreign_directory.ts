@@ -7,8 +7,7 @@
  * - A directory that already holds a store is accepted, whatever else is in it.
  */
 import { KvError } from '../../foundation/errors.ts';
-import { type Disk, DiskError } from './disk.ts';
-import { parentOf } from './durable_directory.ts';
+import { type Disk, DiskError, parentOf } from './disk.ts';
 
 /** Bounds the entries that are opened in a large directory. */
 const MAX_PROBED_ENTRIES = 256;

@@ -7,16 +7,23 @@
  * - `sync` is fdatasync. It persists a file's data and length, but its directory entry needs `syncDirectory`.
  */
 
+import type { StatsFs } from 'node:fs';
 import * as fs from 'node:fs';
 import { constants } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { isError, messageOf } from '../../foundation/errors.ts';
 import { lockDirectory } from './directory_lock.ts';
-import { type Disk, DiskError, type DiskErrorCode, type DiskFile } from './disk.ts';
-import { freeBytes } from './free_space.ts';
-import { totalBytes, writeFully, writeFullySync } from './gathered_write.ts';
-import { retryOnShortage } from './shortage.ts';
+import {
+  type Disk,
+  DiskError,
+  type DiskErrorCode,
+  type DiskFile,
+  totalBytes,
+  writeFully,
+  writeFullySync,
+} from './disk.ts';
 import { WriteGuard } from './write_guard.ts';
 
 const CODES: ReadonlyMap<string, DiskErrorCode> = new Map([
@@ -325,5 +332,90 @@ export class NodeDisk implements Disk {
         return lock.release();
       },
     };
+  }
+}
+
+/** The assumed block size. File systems with smaller blocks also report a smaller f_bsize. */
+const USUAL_BLOCK_BYTES = 4096;
+/** Magic numbers of the file systems that count blocks in f_bsize: ext2 to ext4, XFS, Btrfs, ZFS, NFS. */
+const COUNT_IN_BSIZE: ReadonlySet<number> = new Set([0xef53, 0x58465342, 0x9123683e, 0x2fc12fc1, 0x6969]);
+
+type FreeBlocks = Pick<StatsFs, 'type' | 'bsize' | 'bavail'> & { readonly frsize?: number };
+
+/**
+ * Computes a disk's free space from `statfs` without overestimating it.
+ *
+ * Free blocks are counted in units of f_frsize. Older Node.js releases expose only f_bsize, the preferred I/O
+ * size. The two are usually equal, but file systems backed by another machine (virtiofs, other FUSE file
+ * systems, CephFS) may report an f_bsize that is 256 times larger.
+ */
+export function freeBytes(stats: FreeBlocks, platform: NodeJS.Platform): number {
+  return stats.bavail * blockBytes(stats, platform);
+}
+
+function blockBytes({ type, bsize, frsize }: FreeBlocks, platform: NodeJS.Platform): number {
+  if (frsize !== undefined && frsize > 0) return frsize;
+  // Platforms other than Linux always count blocks in `bsize`.
+  if (platform !== 'linux' || COUNT_IN_BSIZE.has(type)) return bsize;
+  return Math.min(bsize, USUAL_BLOCK_BYTES);
+}
+
+const FIRST_WAIT_MS = 20;
+const MAX_WAIT_MS = 1_000;
+const RETRY_TIMEOUT_MS = 60_000;
+
+const SHORTAGE_CODES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN']);
+/**
+ * System calls that are unsafe to retry. When `fstat` fails, the file has already been opened and possibly
+ * created.
+ */
+const NON_RETRYABLE_SYSCALLS: ReadonlySet<unknown> = new Set(['fsync', 'fdatasync', 'fstat']);
+
+interface RetryBackoffOptions {
+  readonly wait?: (ms: number) => Promise<void>;
+  readonly warn?: (message: string) => void;
+}
+
+/**
+ * Returns true for a retryable resource shortage. Avoids `instanceof Error`, which fails for Node's errors in
+ * test runners that use VM contexts.
+ */
+function isShortage(error: unknown): boolean {
+  if (typeof error !== 'object' || error === null || !('code' in error)) return false;
+  if (!SHORTAGE_CODES.has(error.code)) return false;
+  return !('syscall' in error && NON_RETRYABLE_SYSCALLS.has(error.syscall));
+}
+
+/**
+ * Retries system calls that fail because the process is temporarily out of file descriptors, memory or
+ * threads. After one minute, the original error is thrown.
+ *
+ * Invariants:
+ * - Only calls that certainly had no effect are retried. A sync never is, because a retry may succeed
+ *   although the data is lost.
+ * - A call that has to wait emits one process warning.
+ *
+ * Calls `run`, retrying resource shortages with exponential backoff.
+ * REQUIRES: `run` is idempotent, or has no effect when it fails with a shortage.
+ */
+export async function retryOnShortage<T>(
+  run: () => Promise<T>,
+  options: RetryBackoffOptions = {},
+): Promise<T> {
+  const wait = options.wait ?? ((ms) => sleep(ms));
+  const warn = options.warn ?? ((message) => process.emitWarning(message, 'KvorumWarning'));
+  let waitedMs = 0;
+  for (let waitMs = FIRST_WAIT_MS; ; waitMs = Math.min(2 * waitMs, MAX_WAIT_MS)) {
+    try {
+      return await run();
+    } catch (error) {
+      if (!isShortage(error) || waitedMs >= RETRY_TIMEOUT_MS) throw error;
+      if (waitedMs === 0) {
+        const problem = messageOf(error);
+        warn(`the process is short of file descriptors or memory, the store waits for some: ${problem}`);
+      }
+    }
+    await wait(waitMs);
+    waitedMs += waitMs;
   }
 }

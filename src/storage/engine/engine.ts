@@ -25,20 +25,18 @@ import {
 } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Memtable } from '../memtable/memtable.ts';
-import { MemtablePool } from '../memtable/memtable_pool.ts';
+import { MemtablePool } from '../memtable/memtable.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
 import { FlushQueue, isNoSpace } from './engine_flush.ts';
-import { type Layer, Layers } from './engine_layers.ts';
+import { IdleMemory, type Layer, Layers } from './engine_layers.ts';
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
-import { IdleMemory } from './idle_memory.ts';
 import { MemtablePrefault } from './memtable_prefault.ts';
 import { MemtableRetention } from './memtable_retention.ts';
 import { NEWEST, Prefetch } from './prefetch.ts';
-import { SpaceGate } from './space_gate.ts';
-import { memtablePressure, WriteThrottle } from './write_throttle.ts';
+import { memtablePressure, SpaceGate, WriteThrottle } from './write_throttle.ts';
 
 /** Number of bytes written between throttle updates. */
 const THROTTLE_UPDATE_BYTES = 128 * 1024;

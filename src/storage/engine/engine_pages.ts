@@ -11,7 +11,6 @@
  * - The first round's memtables stay pinned, so a concurrent flush hides nothing. Records found in both a
  *   memtable and the tree are returned once.
  */
-
 import {
   compareKeys,
   compareRecords,
@@ -24,7 +23,6 @@ import {
   type StoredRecord,
   type VersionsRequest,
 } from '../../foundation/record.ts';
-import { nextByKey, nextVersion, pageCursor } from '../merge.ts';
 import type { Layer, Layers } from './engine_layers.ts';
 
 /** Maximum records requested from each source per round. */
@@ -228,4 +226,60 @@ export function isFull({ records, more }: ScanPage, { limit, maxBytes }: ScanReq
   let bytes = 0;
   for (const { key, value } of records) bytes += key.length + value.length;
   return bytes >= maxBytes;
+}
+
+/** A position in a list of records that is sorted in merge order. */
+interface PageCursor {
+  readonly records: readonly StoredRecord[];
+  at: number;
+}
+
+function pageCursor(records: readonly StoredRecord[]): PageCursor {
+  return { records, at: 0 };
+}
+
+/**
+ * Merges pages from several sources, which are listed newest first. A record can briefly exist in both a
+ * flushing memtable and the tree. For such duplicates, the first source wins.
+ *
+ * Returns the newest record of the next key in scan direction, or undefined at the end. Advances all cursors
+ * past that key.
+ * REQUIRES: each source has at most one record per key.
+ */
+function nextByKey(cursors: readonly PageCursor[], reverse: boolean): StoredRecord | undefined {
+  let best: StoredRecord | undefined;
+  for (const cursor of cursors) {
+    const record = cursor.records[cursor.at];
+    if (record === undefined) continue;
+    if (best === undefined) {
+      best = record;
+      continue;
+    }
+    const order = compareKeys(record.key, best.key);
+    if (order === 0 ? record.modRevision > best.modRevision : reverse ? order > 0 : order < 0) best = record;
+  }
+  if (best === undefined) return undefined;
+  for (const cursor of cursors) {
+    const record = cursor.records[cursor.at];
+    if (record !== undefined && (record === best || compareKeys(record.key, best.key) === 0)) cursor.at++;
+  }
+  return best;
+}
+
+/**
+ * Returns the next record in record order, or undefined at the end. Advances all cursors past it and its
+ * duplicates.
+ */
+function nextVersion(cursors: readonly PageCursor[]): StoredRecord | undefined {
+  let best: StoredRecord | undefined;
+  for (const cursor of cursors) {
+    const record = cursor.records[cursor.at];
+    if (record !== undefined && (best === undefined || compareRecords(record, best) < 0)) best = record;
+  }
+  if (best === undefined) return undefined;
+  for (const cursor of cursors) {
+    const record = cursor.records[cursor.at];
+    if (record !== undefined && (record === best || compareRecords(record, best) === 0)) cursor.at++;
+  }
+  return best;
 }

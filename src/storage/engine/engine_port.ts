@@ -16,7 +16,7 @@ import type {
 } from '../../foundation/record.ts';
 import type { TreeSnapshot, TreeStats } from '../tree.ts';
 import type { HistorySizeEstimator } from './history_size_estimator.ts';
-import type { SpaceGate } from './space_gate.ts';
+import type { SpaceGate } from './write_throttle.ts';
 
 export interface KvEngine {
   /**

@@ -1,6 +1,6 @@
 /**
- * Reads ahead what a write needs from the tree. The state machine lists it (kv/load_planner.ts), and one walk
- * over that list serves two purposes:
+ * Reads ahead what a write needs from the tree. The state machine lists it (kv/state_machine.ts), and one
+ * walk over that list serves two purposes:
  *
  * - `load` keeps the records, so that a log entry can be applied synchronously although the tree is slow. If
  *   the tree can also read synchronously, it stops at `MAX_LOADED_BYTES`, skips unneeded values and honors

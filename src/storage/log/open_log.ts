@@ -1,9 +1,8 @@
 /** Opens a log directory: creates a new log, or replays and repairs the existing one. */
 import type { Ports } from '../../foundation/ports.ts';
 import type { Disk } from '../disk/disk.ts';
-import { parentOf } from '../disk/durable_directory.ts';
-import { closeAll, openSegmentFiles, readLog, repairLog } from './recovery/recovery.ts';
-import { Replay } from './recovery/replay.ts';
+import { parentOf } from '../disk/disk.ts';
+import { closeAll, openSegmentFiles, Replay, readLog, repairLog } from './recovery/recovery.ts';
 import { DurableMark } from './segments/durable_mark.ts';
 import { encodeHeader } from './segments/format.ts';
 import type { Segment } from './segments/segment.ts';

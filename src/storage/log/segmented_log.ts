@@ -11,16 +11,32 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import type { Entry, HardState, RaftLog } from '../../raft/types.ts';
+import {
+  ENTRY_COMMAND,
+  ENTRY_CONFIGURATION,
+  ENTRY_NOOP,
+  type Entry,
+  type EntryKind,
+  type HardState,
+  type RaftLog,
+} from '../../raft/types.ts';
 import type { Disk } from '../disk/disk.ts';
-import { EntryCache } from './entry_cache.ts';
-import { readEntries } from './entry_reader.ts';
 import { openLog } from './open_log.ts';
-import { KIND_CUT, recordBytes, writeU64 } from './segments/format.ts';
-import { asOpenError } from './segments/storage_failure.ts';
-import type { TermRuns } from './segments/term_runs.ts';
-import type { Durability, LogStart, WriterState } from './writer/batch.ts';
+import { corruptLogError } from './recovery/recovery.ts';
+import type { EntryPositions, TermRuns } from './segments/entry_index.ts';
+import {
+  KIND_CUT,
+  RECORD_HEADER_BYTES,
+  readRecordHeader,
+  recordBytes,
+  recordIsValid,
+  writeU64,
+} from './segments/format.ts';
+import type { Segment } from './segments/segment.ts';
+import { asOpenError } from './segments/segment.ts';
+import type { LogStart, WriterState } from './writer/log_writer.ts';
 import { LogWriter } from './writer/log_writer.ts';
+import type { Durability } from './writer/segment_space.ts';
 
 /** The newest entries stay cached for backups and for the next leader. */
 const MIN_CACHED_BYTES = 1024 * 1024;
@@ -422,4 +438,174 @@ export class SegmentedLog implements RaftLog {
       await this.#writer.closeFiles();
     }
   }
+}
+
+/** Estimated memory overhead per entry, excluding its data. */
+const ENTRY_OVERHEAD_BYTES = 128;
+
+/**
+ * A byte-bounded cache of the newest log entries. It serves followers that are up to date.
+ *
+ * It holds the contiguous indexes [first, next) in a ring whose size is a power of two. The owner decides
+ * when to `evict`, because an unwritten entry can only be read from here.
+ */
+export class EntryCache {
+  #ring: (Entry | undefined)[] = new Array<Entry | undefined>(1024).fill(undefined);
+  #mask = 1023;
+  #first = 1;
+  #next = 1;
+  #bytes = 0;
+
+  get first(): number {
+    return this.#first;
+  }
+
+  reset(next: number): void {
+    this.#ring.fill(undefined);
+    this.#first = next;
+    this.#next = next;
+    this.#bytes = 0;
+  }
+
+  /** REQUIRES: the entry's index is the next one. */
+  push(entry: Entry): void {
+    if (this.#next - this.#first > this.#mask) this.#grow();
+    this.#ring[this.#next & this.#mask] = entry;
+    this.#next++;
+    this.#bytes += entry.data.length + ENTRY_OVERHEAD_BYTES;
+  }
+
+  /**
+   * Skips uncached entries so that the next push is for `next`. Clears the cache, because it cannot have
+   * gaps.
+   */
+  skipTo(next: number): void {
+    if (this.#first !== this.#next) this.reset(next);
+    this.#first = next;
+    this.#next = next;
+  }
+
+  #grow(): void {
+    const ring = new Array<Entry | undefined>(this.#ring.length * 2).fill(undefined);
+    const mask = ring.length - 1;
+    for (let i = this.#first; i < this.#next; i++) ring[i & mask] = this.#ring[i & this.#mask];
+    this.#ring = ring;
+    this.#mask = mask;
+  }
+
+  #forget(index: number): void {
+    const slot = index & this.#mask;
+    this.#bytes -= (this.#ring[slot]?.data.length ?? 0) + ENTRY_OVERHEAD_BYTES;
+    this.#ring[slot] = undefined;
+  }
+
+  /** Drops the entries from `index` on. The next push is for `index`. */
+  truncate(index: number): void {
+    if (index <= this.#first) {
+      this.reset(index);
+      return;
+    }
+    while (this.#next > index) this.#forget(--this.#next);
+  }
+
+  dropBefore(index: number): void {
+    if (index > this.#next) this.reset(index);
+    else while (this.#first < index) this.#forget(this.#first++);
+  }
+
+  /** Drops the oldest entries until at most `limitBytes` are held. Keeps entries after `lastIndex`. */
+  evict(limitBytes: number, lastIndex = this.#next): void {
+    while (this.#bytes > limitBytes && this.#first < this.#next && this.#first <= lastIndex)
+      this.#forget(this.#first++);
+  }
+
+  get(index: number): Entry | undefined {
+    return index >= this.#first && index < this.#next ? this.#ring[index & this.#mask] : undefined;
+  }
+}
+
+const KINDS: readonly (EntryKind | undefined)[] = [undefined, ENTRY_COMMAND, ENTRY_NOOP, ENTRY_CONFIGURATION];
+/** A batched read stops at a larger gap between entries (superseded entries, control records). */
+const MAX_GAP_BYTES = 64 * 1024;
+
+/**
+ * Returns the segment that contains `position`.
+ * REQUIRES: such a segment exists.
+ */
+function segmentAt(segments: readonly Segment[], position: number): Segment {
+  let low = 0;
+  let high = segments.length - 1;
+  while (low < high) {
+    const middle = (low + high + 1) >>> 1;
+    if (segments[middle]!.position <= position) low = middle;
+    else high = middle - 1;
+  }
+  return segments[low]!;
+}
+
+/**
+ * Reads uncached entries from their segments, batching many entries per read.
+ *
+ * Every returned entry has a valid checksum and the requested index. Bit rot throws CORRUPT here and never
+ * reaches followers or the state machine.
+ *
+ * Appends entries from [from, to) to `into` with a single read, and returns their data size. Reads at least
+ * one entry, and otherwise stays within `maxBytes` of data.
+ * REQUIRES: `positions` covers [from, to).
+ */
+function readEntries(
+  segments: readonly Segment[],
+  positions: EntryPositions,
+  from: number,
+  to: number,
+  maxBytes: number,
+  into: Entry[],
+): number {
+  const segment = segmentAt(segments, positions.position(from));
+  const start = positions.position(from);
+  let dataBytes = positions.length(from);
+  let end = start + recordBytes(dataBytes);
+  let next = from + 1;
+  for (; next < to; next++) {
+    const position = positions.position(next);
+    const length = positions.length(next);
+    if (position >= segment.endPosition || position - end > MAX_GAP_BYTES) break;
+    if (dataBytes + length > maxBytes) break;
+    dataBytes += length;
+    end = position + recordBytes(length);
+  }
+  const span = new Uint8Array(end - start);
+  const offset = start - segment.position;
+  const count = segment.file.readSync(span, offset);
+  if (count < span.byteLength) {
+    throw corruptLogError(segment.file.path, offset + count, 'the file ends within an entry');
+  }
+  for (let index = from; index < next; index++) {
+    const position = positions.position(index);
+    into.push(
+      decode(segment, span, position - start, offset + position - start, positions.length(index), index),
+    );
+  }
+  return dataBytes;
+}
+
+function decode(
+  segment: Segment,
+  span: Uint8Array,
+  at: number,
+  offset: number,
+  length: number,
+  index: number,
+): Entry {
+  const bytes = span.subarray(at, at + recordBytes(length));
+  const header = readRecordHeader(new DataView(span.buffer, span.byteOffset), at);
+  const kind = header === undefined ? undefined : KINDS[header.kind];
+  if (header === undefined || kind === undefined || header.index !== index || header.length !== length) {
+    throw corruptLogError(segment.file.path, offset, `entry ${index} is not where it was written`);
+  }
+  if (!recordIsValid(bytes, segment.seed)) {
+    throw corruptLogError(segment.file.path, offset, `checksum mismatch in entry ${index}`);
+  }
+  const data = bytes.subarray(RECORD_HEADER_BYTES, RECORD_HEADER_BYTES + length);
+  return { index, term: header.term, kind, data };
 }

@@ -9,16 +9,22 @@
  *
  * Each `crc` covers all other bytes of its header, block or footer. `blocksCrc` is the CRC-32 of all
  * four-byte block CRCs in order, which detects missing, duplicated or reordered blocks. `sizeBytes` is the
- * length of the whole file. Payloads hold encoded records (record_codec.ts), sorted in record order across
- * blocks.
+ * length of the whole file. Payloads hold encoded records, sorted in record order across blocks.
+ *
+ *     record := modRevision:varint keyLength:varint valueLength:varint shape:u8
+ *               createRevision:varint version:varint subRevision:varint
+ *               [lease:i64le, if shape has LEASE] [expiresAtMs:varint, if shape has EXPIRES] key value
+ *     shape  := the record's flags (0 to 63), ORed with LEASE and EXPIRES
+ *     varint := 7-bit groups, least significant first, top bit set on all but the last; at most 53 bits
+ *
+ * The encoder's output is canonical. The decoder checks all lengths against the end of the buffer and all
+ * numbers against MAX_SAFE_INTEGER.
  */
-
 import { crc32 } from 'node:zlib';
 import { viewOf } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
-import type { AppliedState } from '../../foundation/record.ts';
+import type { AppliedState, StoredRecord } from '../../foundation/record.ts';
 import { isNewer } from '../newer_format.ts';
-import { MAX_RECORD_BYTES } from './record_codec.ts';
 
 const MAGIC = Uint8Array.from('KVSNAP\r\n', (character) => character.charCodeAt(0));
 export const VERSION = 1;
@@ -27,6 +33,12 @@ export const HEADER_FIXED_BYTES = 32;
 export const CRC_BYTES = 4;
 export const BLOCK_HEADER_BYTES = 12;
 export const FOOTER_BYTES = 28;
+/** Size limits for a record. The key limit allows for the keyspace byte and the expiry index prefix. */
+const MAX_RECORD_KEY_BYTES = 64 * 1024 + 64;
+const MAX_RECORD_VALUE_BYTES = 8 * 1024 * 1024;
+/** Maximum encoded size of the fields before the key. */
+const MAX_RECORD_HEADER_BYTES = 8 + 3 + 4 + 1 + 8 + 8 + 8 + 8 + 8;
+const MAX_RECORD_BYTES = MAX_RECORD_HEADER_BYTES + MAX_RECORD_KEY_BYTES + MAX_RECORD_VALUE_BYTES;
 /** A block is closed once its payload reaches this size. */
 export const BLOCK_TARGET_BYTES = 64 * 1024;
 export const MAX_PAYLOAD_BYTES = BLOCK_TARGET_BYTES + MAX_RECORD_BYTES;
@@ -65,9 +77,7 @@ export function encodeHeader(applied: AppliedState): Uint8Array {
 }
 
 /** A decoded value, or a description of why decoding failed. */
-export type Decoded<T> =
-  | { readonly ok: true; readonly value: T }
-  | { readonly ok: false; readonly problem: string };
+type Decoded<T> = { readonly ok: true; readonly value: T } | { readonly ok: false; readonly problem: string };
 
 function decodeFailure(problem: string): { ok: false; problem: string } {
   return { ok: false, problem };
@@ -130,7 +140,7 @@ export function blockCrc(block: Uint8Array): number {
   return crc32(block.subarray(BLOCK_HEADER_BYTES), crc32(block.subarray(0, 8)));
 }
 
-export interface BlockHeader {
+interface BlockHeader {
   /** 0 marks the footer. */
   readonly payloadLength: number;
   readonly recordCount: number;
@@ -153,7 +163,7 @@ export function extendBlocksCrc(blocksCrc: number, crc: number): number {
   return crc32(bytes, blocksCrc);
 }
 
-export interface Footer {
+interface Footer {
   readonly recordCount: number;
   readonly sizeBytes: number;
   readonly blocksCrc: number;
@@ -179,4 +189,172 @@ export function decodeFooter(bytes: Uint8Array): Decoded<Footer> {
   if (view.getUint32(0, true) !== 0 || recordCount === undefined || sizeBytes === undefined)
     return decodeFailure('the footer is malformed');
   return { ok: true, value: { recordCount, sizeBytes, blocksCrc: view.getUint32(20, true) } };
+}
+
+const LEASE = 0x80;
+const EXPIRES = 0x40;
+const FLAG_MASK = 0x3f;
+/** Multiplier of the last 7-bit group of a 53-bit varint. */
+const MAX_FACTOR = 2 ** 49;
+
+/** Returns an upper bound on a record's encoded size. */
+export function recordSizeBound(record: StoredRecord): number {
+  return MAX_RECORD_HEADER_BYTES + record.key.length + record.value.length;
+}
+
+function writeVarint(target: Uint8Array, at: number, value: number): number {
+  let rest = value;
+  let offset = at;
+  while (rest >= 0x10000000) {
+    target[offset++] = (rest % 128) | 0x80;
+    rest = Math.floor(rest / 128);
+  }
+  while (rest >= 0x80) {
+    target[offset++] = (rest & 0x7f) | 0x80;
+    rest >>>= 7;
+  }
+  target[offset++] = rest;
+  return offset;
+}
+
+/**
+ * Encodes a record at offset `at`.
+ * REQUIRES: `target` has `recordSizeBound(record)` bytes available.
+ * @returns The offset after the record.
+ * @throws KvError INVALID_ARGUMENT if the key or value is too long, or a flag is unknown.
+ */
+export function encodeRecord(target: Uint8Array, at: number, record: StoredRecord): number {
+  const { key, value } = record;
+  if (
+    key.length > MAX_RECORD_KEY_BYTES ||
+    value.length > MAX_RECORD_VALUE_BYTES ||
+    record.flags > FLAG_MASK
+  ) {
+    throw new KvError('INVALID_ARGUMENT', 'a record is larger than any limit allows, or has unknown flags');
+  }
+  let shape = record.flags;
+  if (record.lease !== 0n) shape |= LEASE;
+  if (record.expiresAtMs !== 0) shape |= EXPIRES;
+  let offset = writeVarint(target, at, record.modRevision);
+  offset = writeVarint(target, offset, key.length);
+  offset = writeVarint(target, offset, value.length);
+  target[offset++] = shape;
+  offset = writeVarint(target, offset, record.createRevision);
+  offset = writeVarint(target, offset, record.version);
+  offset = writeVarint(target, offset, record.subRevision);
+  if ((shape & LEASE) !== 0) {
+    const low = Number(record.lease & 0xffffffffn);
+    const high = Number((record.lease >> 32n) & 0xffffffffn);
+    for (let i = 0; i < 4; i++) target[offset++] = (low >>> (8 * i)) & 0xff;
+    for (let i = 0; i < 4; i++) target[offset++] = (high >>> (8 * i)) & 0xff;
+  }
+  if ((shape & EXPIRES) !== 0) offset = writeVarint(target, offset, record.expiresAtMs);
+  target.set(key, offset);
+  offset += key.length;
+  target.set(value, offset);
+  return offset + value.length;
+}
+
+/** Decodes records one by one without allocating. `record()` builds an object on demand. */
+export class RecordReader {
+  bytes: Uint8Array;
+  /** The current record's byte range, [start, end). */
+  start = 0;
+  end = 0;
+  modRevision = 0;
+  keyStart = 0;
+  keyLength = 0;
+  valueLength = 0;
+  shape = 0;
+  createRevision = 0;
+  version = 0;
+  subRevision = 0;
+  expiresAtMs = 0;
+  #leaseAt = 0;
+  #offset = 0;
+
+  constructor(bytes: Uint8Array) {
+    this.bytes = bytes;
+  }
+
+  /** FLAG_ bits of the record. */
+  get flags(): number {
+    return this.shape & FLAG_MASK;
+  }
+
+  #varint(): number {
+    const bytes = this.bytes;
+    let offset = this.#offset;
+    let byte = bytes[offset++];
+    if (byte === undefined) throw truncatedRecordError();
+    let value = byte & 0x7f;
+    let factor = 128;
+    while (byte >= 0x80) {
+      // Bound the length. A long run of zero groups would pass the range check and eventually produce NaN.
+      if (factor > MAX_FACTOR) throw new RangeError('a number is longer than allowed');
+      byte = bytes[offset++];
+      if (byte === undefined) throw truncatedRecordError();
+      value += (byte & 0x7f) * factor;
+      if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('a number is out of range');
+      factor *= 128;
+    }
+    this.#offset = offset;
+    return value;
+  }
+
+  /**
+   * Decodes the record at offset `at`.
+   * @throws RangeError if the bytes are malformed. The output of `encodeRecord` never is.
+   */
+  read(at: number): void {
+    this.start = at;
+    this.#offset = at;
+    this.modRevision = this.#varint();
+    this.keyLength = this.#varint();
+    this.valueLength = this.#varint();
+    const shape = this.bytes[this.#offset++];
+    if (shape === undefined) throw truncatedRecordError();
+    this.shape = shape;
+    this.createRevision = this.#varint();
+    this.version = this.#varint();
+    this.subRevision = this.#varint();
+    this.#leaseAt = 0;
+    if ((shape & LEASE) !== 0) {
+      this.#leaseAt = this.#offset;
+      this.#offset += 8;
+    }
+    this.expiresAtMs = (shape & EXPIRES) !== 0 ? this.#varint() : 0;
+    this.keyStart = this.#offset;
+    if (this.keyLength > MAX_RECORD_KEY_BYTES || this.valueLength > MAX_RECORD_VALUE_BYTES) {
+      throw new RangeError('a key or value is longer than allowed');
+    }
+    this.end = this.#offset + this.keyLength + this.valueLength;
+    if (this.end > this.bytes.length) throw truncatedRecordError();
+  }
+
+  /** Returns the last decoded record. Its key and value are views. */
+  record(): StoredRecord {
+    const valueStart = this.keyStart + this.keyLength;
+    return {
+      key: this.bytes.subarray(this.keyStart, valueStart),
+      value: this.bytes.subarray(valueStart, this.end),
+      modRevision: this.modRevision,
+      createRevision: this.createRevision,
+      version: this.version,
+      subRevision: this.subRevision,
+      flags: this.shape & FLAG_MASK,
+      lease: this.#leaseAt === 0 ? 0n : this.#lease(),
+      expiresAtMs: this.expiresAtMs,
+    };
+  }
+
+  #lease(): bigint {
+    let lease = 0n;
+    for (let i = 7; i >= 0; i--) lease = (lease << 8n) | BigInt(this.bytes[this.#leaseAt + i]!);
+    return BigInt.asIntN(64, lease);
+  }
+}
+
+function truncatedRecordError(): RangeError {
+  return new RangeError('a record ends too early');
 }

@@ -4,13 +4,10 @@
  * Returned data has passed the checksum, count, length and record order checks. The file is known to be
  * complete only after the footer is read.
  */
-
 import { corruptFile, KvError } from '../../foundation/errors.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
 import { newerFormatError } from '../newer_format.ts';
-import { readBytes } from './read_bytes.ts';
-import { RecordReader } from './record_codec.ts';
 import {
   BLOCK_HEADER_BYTES,
   blockCrc,
@@ -25,13 +22,14 @@ import {
   MAX_PAYLOAD_BYTES,
   MAX_STATE_BYTES,
   newerVersion,
+  RecordReader,
   VERSION,
 } from './snapshot_format.ts';
 
 /** The file operations needed to read a snapshot. */
 export type SnapshotFile = Pick<DiskFile, 'path' | 'read' | 'sizeBytes' | 'close'>;
 
-export interface FileProblem {
+interface FileProblem {
   readonly file: string;
   readonly offset: number;
   readonly problem: string;
@@ -216,4 +214,14 @@ export async function verifySnapshot(disk: Disk, path: string): Promise<FileProb
  */
 export async function verifyBlocks(reader: SnapshotReader): Promise<void> {
   while ((await reader.nextBlock()) !== undefined);
+}
+
+/** Reads a range of a file. The result is shorter if the file ends first. */
+export async function readBytes(
+  file: Pick<DiskFile, 'read'>,
+  offset: number,
+  length: number,
+): Promise<Uint8Array> {
+  const bytes = new Uint8Array(length);
+  return bytes.subarray(0, await file.read(bytes, offset));
 }

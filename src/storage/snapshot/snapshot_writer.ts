@@ -14,14 +14,15 @@ import {
   type StoredRecord,
 } from '../../foundation/record.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
-import { encodeRecord, recordSizeBound } from './record_codec.ts';
 import {
   BLOCK_HEADER_BYTES,
   BLOCK_TARGET_BYTES,
   encodeFooter,
   encodeHeader,
+  encodeRecord,
   extendBlocksCrc,
   FOOTER_BYTES,
+  recordSizeBound,
   sealBlock,
 } from './snapshot_format.ts';
 

@@ -14,9 +14,8 @@
 import { createHash } from 'node:crypto';
 import { corruptFile } from '../../foundation/errors.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
-import { readBytes } from './read_bytes.ts';
 import { BLOCK_HEADER_BYTES, decodeBlockHeader, FOOTER_BYTES } from './snapshot_format.ts';
-import { headerLength, SnapshotReader } from './snapshot_reader.ts';
+import { headerLength, readBytes, SnapshotReader } from './snapshot_reader.ts';
 
 const ALIGNMENT_BYTES = 512;
 const DIGEST_BYTES = 32;

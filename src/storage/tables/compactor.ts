@@ -6,7 +6,7 @@
  * - One compaction runs at a time.
  * - A compaction never changes read results. It moves records and drops only those that the compact revision
  *   allows.
- * - If a merge does not fit the free space, a smaller part of it runs instead (fitting_compaction.ts).
+ * - If a merge does not fit the free space, a smaller part of it runs instead (compaction_picker.ts).
  * - A merge that still runs out of space is discarded and retried later.
  * - A table known to be damaged is excluded from all later compactions.
  */
@@ -17,14 +17,14 @@ import { type Disk, DiskError } from '../disk/disk.ts';
 import {
   type Compaction,
   type CompactionOptions,
+  fitToFreeSpace,
+  garbageBytes,
   type Merge,
   type Move,
   pendingCompactionBytes,
   pickCompaction,
   pickGarbage,
 } from './compaction/compaction_picker.ts';
-import { fitToFreeSpace } from './compaction/fitting_compaction.ts';
-import { garbageBytes } from './compaction/garbage.ts';
 import { compactionRate, RateLimiter } from './compaction/rate_limiter.ts';
 import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
 import { bytesOfTables, type PlacedTable, totalFileBytes } from './format/levels.ts';

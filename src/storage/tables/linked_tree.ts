@@ -3,8 +3,7 @@
  *
  * Invariant: the source tree is unaffected. Tables are immutable, and each tree removes only its own links.
  */
-import { type Disk, DiskError } from '../disk/disk.ts';
-import { makeDurableDirectory } from '../disk/durable_directory.ts';
+import { type Disk, DiskError, makeDurableDirectory } from '../disk/disk.ts';
 import { parseTableName } from './format/format.ts';
 import { MANIFEST_NAME } from './format/manifest.ts';
 import { TABLES_DIRECTORY } from './table_store.ts';

@@ -16,10 +16,9 @@ import { KvError, messageOf } from '../../foundation/errors.ts';
 import { Histogram, SYNC_BOUNDS } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, Ports } from '../../foundation/ports.ts';
 import type { AppliedState } from '../../foundation/record.ts';
-import { type Disk, DiskError } from '../disk/disk.ts';
-import { makeDurableDirectory } from '../disk/durable_directory.ts';
+import { type Disk, DiskError, makeDurableDirectory } from '../disk/disk.ts';
 import { SerialLock } from '../serial_lock.ts';
-import { type TableInfo, tablePath } from './format/format.ts';
+import { parseTableName, type TableInfo, tablePath } from './format/format.ts';
 import { Levels } from './format/levels.ts';
 import {
   MANIFEST_NAME,
@@ -30,13 +29,12 @@ import {
 } from './format/manifest.ts';
 import type { FileNumbers } from './jobs/job_runner.ts';
 import { TableSet } from './lookup/table_set.ts';
-import { removeIfExists, removeOrphans } from './orphan_files.ts';
 
 export const TABLES_DIRECTORY = 'tables';
 /** Number of tables opened concurrently at startup. */
 const OPEN_CONCURRENCY = 8;
 
-export interface TableStoreOptions {
+interface TableStoreOptions {
   readonly disk: Disk;
   readonly path: string;
   readonly ports: Ports;
@@ -46,7 +44,7 @@ export interface TableStoreOptions {
 }
 
 /** An atomic change to the store. */
-export interface StoreChange {
+interface StoreChange {
   /** Computes the new levels from those current at commit time. */
   readonly levels: (levels: Levels) => Levels;
   /** New tables, whose files are finished but whose directory is not synced. */
@@ -362,4 +360,35 @@ function fileNumbersOf(levels: Levels): Set<number> {
 
 function copyApplied(applied: AppliedState): AppliedState {
   return { index: applied.index, term: applied.term, state: new Uint8Array(applied.state) };
+}
+
+/**
+ * Deletes table files that no manifest references: leftovers from crashes, aborted jobs and compactions.
+ *
+ * Invariant: files without a table file name are never touched.
+ *
+ * Deletes the finished and temporary table files that `isOrphan` selects. Returns the number deleted.
+ * @throws DiskError
+ */
+async function removeOrphans(
+  disk: Disk,
+  directory: string,
+  isOrphan: (fileNumber: number, finished: boolean) => boolean,
+): Promise<number> {
+  let removed = 0;
+  for (const name of await disk.list(directory)) {
+    const table = parseTableName(name);
+    if (table === undefined || !isOrphan(table.fileNumber, table.finished)) continue;
+    await removeIfExists(disk, `${directory}/${name}`);
+    removed++;
+  }
+  return removed;
+}
+
+async function removeIfExists(disk: Disk, path: string): Promise<void> {
+  try {
+    await disk.remove(path);
+  } catch (error) {
+    if (!(error instanceof DiskError && error.code === 'NOT_FOUND')) throw error;
+  }
 }

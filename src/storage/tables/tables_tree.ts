@@ -13,36 +13,33 @@
  * - Only reads that need damaged bytes fail with CORRUPT. A damaged table is never compacted, so corrupt data
  *   never gets a valid checksum.
  */
-
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type {
-  AppliedState,
-  MaybePromise,
-  ScanPage,
-  ScanRequest,
-  StoredRecord,
-  VersionsRequest,
+import {
+  type AppliedState,
+  copyRecord,
+  type MaybePromise,
+  type ScanPage,
+  type ScanRequest,
+  type StoredRecord,
+  type VersionsRequest,
 } from '../../foundation/record.ts';
 import type { Disk } from '../disk/disk.ts';
 import type { MemoryTail } from '../memtable/touch_pages.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
-import type { CompactionOptions } from './compaction/compaction_picker.ts';
-import { lastLevelFor } from './compaction/compaction_picker.ts';
+import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
 import { Compactor } from './compactor.ts';
-import { type DamagedTable, DamageList } from './damage_list.ts';
-import type { TableInfo, TableOptions } from './format/format.ts';
+import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
 import { LEVEL_COUNT, Levels, type PlacedTable, spanOf, totalFileBytes } from './format/levels.ts';
 import { type FileNumbers, fileNumberAllocator, InlineRunner, type JobRunner } from './jobs/job_runner.ts';
 import { SharedTables } from './lookup/shared_tables.ts';
-import { RunPins } from './merge/pinned_runs.ts';
+import { RunPins } from './merge/open_scan.ts';
 import { TableScanner } from './merge/scan.ts';
 import { TablesSnapshot } from './merge/tables_snapshot.ts';
 import { TableStore } from './table_store.ts';
 import { liveBytesOf, type TablesTreeStats, treeMetrics, treeStats } from './tree_stats.ts';
 import { buildTables } from './writer/record_table_builder.ts';
-import { pagesOf } from './writer/run_pages.ts';
 
 const MIB = 1024 * 1024;
 const BITS_PER_KEY = 10;
@@ -77,7 +74,7 @@ export const DEFAULT_SETTINGS: TablesTreeSettings = {
   l0Trigger: 4,
 };
 
-export interface TablesTreeOptions {
+interface TablesTreeOptions {
   readonly disk: Disk;
   readonly path: string;
   readonly ports: Ports;
@@ -441,4 +438,91 @@ class StreamFailure extends Error {
   constructor(cause: unknown) {
     super('the source of an install failed', { cause });
   }
+}
+
+interface DamagedTable {
+  readonly file: string;
+  readonly fileNumber: number;
+  readonly level: number;
+  readonly offset: number;
+  readonly problem: string;
+  /** Only reads of keys from `smallestKey` to `largestKey`, inclusive, may fail. */
+  readonly smallestKey: Uint8Array;
+  readonly largestKey: Uint8Array;
+}
+
+interface Damage {
+  readonly file: string;
+  readonly offset: number;
+  readonly problem: string;
+}
+
+/**
+ * Tracks table damage found by reads and compactions: the file, the offset and the affected key range.
+ *
+ * Invariants:
+ * - Only the first damage found in each table is recorded.
+ * - A table that has left the tree is not listed.
+ */
+class DamageList {
+  readonly #tables = new Map<number, Damage>();
+
+  /** A live view of the damaged tables' file numbers. */
+  get fileNumbers(): ReadonlySet<number> {
+    return this.#fileNumbers;
+  }
+  readonly #fileNumbers = new Set<number>();
+
+  /** Records a CORRUPT error. Returns false if it names no table file or the table is already listed. */
+  record(error: KvError): boolean {
+    const file = String(error.details['file'] ?? '');
+    const table = parseTableName(file.slice(file.lastIndexOf('/') + 1));
+    if (table === undefined || this.#tables.has(table.fileNumber)) return false;
+    const { offset, problem } = error.details;
+    this.#tables.set(table.fileNumber, {
+      file,
+      offset: Number(offset ?? 0),
+      problem: String(problem ?? error.message),
+    });
+    this.#fileNumbers.add(table.fileNumber);
+    return true;
+  }
+
+  /** Removes the entries of tables that are no longer in `levels`. */
+  keepOnly(levels: Levels): void {
+    if (this.#tables.size === 0) return;
+    const present = new Set(levels.fileNumbers().flat());
+    for (const fileNumber of [...this.#tables.keys()]) {
+      if (present.has(fileNumber)) continue;
+      this.#tables.delete(fileNumber);
+      this.#fileNumbers.delete(fileNumber);
+    }
+  }
+
+  list(levels: Levels): DamagedTable[] {
+    const list: DamagedTable[] = [];
+    levels.levels.forEach((tables, level) => {
+      for (const { info } of tables) {
+        const damage = this.#tables.get(info.fileNumber);
+        if (damage === undefined) continue;
+        const { fileNumber, smallestKey, largestKey } = info;
+        list.push({ ...damage, fileNumber, level, smallestKey, largestKey });
+      }
+    });
+    return list;
+  }
+}
+
+const PAGE_RECORDS = 256;
+
+/** Yields a run's records in pages. Copies them, because their views expire at the next iteration. */
+async function* pagesOf(run: Run): AsyncGenerator<StoredRecord[], void, void> {
+  let page: StoredRecord[] = [];
+  for (const record of run.records()) {
+    page.push(copyRecord(record));
+    if (page.length < PAGE_RECORDS) continue;
+    yield page;
+    page = [];
+  }
+  if (page.length > 0) yield page;
 }

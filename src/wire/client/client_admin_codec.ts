@@ -1,5 +1,5 @@
 /**
- * Wire encoding of node status and membership responses (docs/formats/tcp_protocol.md).
+ * Wire encoding of node status, membership and upgrade responses (docs/formats/tcp_protocol.md).
  *
  *     status      := id:varint clusterId:u64 role:u8 pid:varint term:varint leader:varint
  *                    commitIndex:varint appliedIndex:varint revision:varint compactRevision:varint
@@ -16,9 +16,10 @@
  * Decoders throw KvError PROTOCOL on malformed input. They skip fields that newer releases append to a
  * status.
  */
-import type { Alarm } from '../../kv/model/maintenance_command.ts';
+import type { Alarm } from '../../kv/model/command.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
 import { readAlarms, writeAlarms } from '../commands/maintenance_codec.ts';
+import type { MemberUpgrade, UpgradeStatus } from '../messages/maintenance_messages.ts';
 import type { MemberInfo, MembersResponse, NodeStatus } from '../messages/messages.ts';
 
 const ROLES = ['follower', 'preCandidate', 'candidate', 'leader', 'learner'] as const;
@@ -148,4 +149,37 @@ function readMember(reader: ByteReader): MemberInfo {
     leader: (flags & MEMBER_LEADER) !== 0,
     matchIndex: (flags & MEMBER_MATCH) !== 0 ? reader.varint() : undefined,
   };
+}
+
+const MIN_MEMBER_UPGRADE_BYTES = 5;
+
+/**
+ * Wire encoding of the cluster's rolling upgrade status (docs/formats/tcp_protocol.md).
+ *
+ *     UPGRADE := timeoutMs:varint finish:bool
+ *     RESULT  := level:varint knownLevel:varint count*member count*heldBack:string waitingFor:string
+ *     member  := id:varint peerAddress:string release:string level:varint problem:string
+ *
+ * Decoders throw KvError PROTOCOL on malformed input.
+ */
+export function writeUpgradeStatus(writer: ByteWriter, status: UpgradeStatus): void {
+  writer.varint(status.level).varint(status.knownLevel).varint(status.members.length);
+  for (const { id, peerAddress, release, level, problem } of status.members)
+    writer.varint(id).string(peerAddress).string(release).varint(level).string(problem);
+  writer.varint(status.heldBack.length);
+  for (const what of status.heldBack) writer.string(what);
+  writer.string(status.waitingFor);
+}
+
+export function readUpgradeStatus(reader: ByteReader): UpgradeStatus {
+  const level = reader.varint();
+  const knownLevel = reader.varint();
+  const members: MemberUpgrade[] = [];
+  for (let left = reader.count(MIN_MEMBER_UPGRADE_BYTES); left > 0; left--) {
+    const [id, peerAddress, release] = [reader.varint(), reader.string(), reader.string()];
+    members.push({ id, peerAddress, release, level: reader.varint(), problem: reader.string() });
+  }
+  const heldBack: string[] = [];
+  for (let left = reader.count(1); left > 0; left--) heldBack.push(reader.string());
+  return { level, knownLevel, members, heldBack, waitingFor: reader.string() };
 }

@@ -17,7 +17,7 @@
 import type { Grant } from '../../kv/model/auth_types.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import { readAuthChange, readGrant, writeAuthChange, writeGrant } from '../commands/auth_codec.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../messages/auth_messages.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../messages/messages.ts';
 
 const ENABLE = 1;
 const USER_ADD = 3;

@@ -13,7 +13,7 @@
 
 import { u32At } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { FrameSplitter, LENGTH_BYTES } from '../bytes/frame_splitter.ts';
+import { FrameSplitter, LENGTH_BYTES } from '../bytes/frame.ts';
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
 
 /**

@@ -18,7 +18,7 @@ import type {
   LeaseKeepAliveResponse,
   LeasesResponse,
   LeaseTimeToLiveResponse,
-} from '../messages/lease_messages.ts';
+} from '../messages/messages.ts';
 
 export function writeLease(writer: ByteWriter, lease: bigint): ByteWriter {
   return writer.bigU64(BigInt.asUintN(64, lease));

@@ -14,13 +14,11 @@
  *     keyHash     := revision:varint compactRevision:varint versions:varint hash:bytes(32)
  *     memberHash  := member:varint given:bool (keyHash | problem:string)
  *
- * See maintenance_codec.ts for alarms and quota_codec.ts for limits. Decoders throw KvError PROTOCOL on
- * malformed input.
+ * See maintenance_codec.ts for alarms and quota limits. Decoders throw KvError PROTOCOL on malformed input.
  */
 
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
-import { readAlarms, writeAlarms } from '../commands/maintenance_codec.ts';
-import { readQuotaLimits, writeQuotaLimits } from '../commands/quota_codec.ts';
+import { readAlarms, readQuotaLimits, writeAlarms, writeQuotaLimits } from '../commands/maintenance_codec.ts';
 import type {
   AlarmsResponse,
   ClusterHash,

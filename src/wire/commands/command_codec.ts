@@ -4,7 +4,7 @@
  *     command  := version:u8(1) kind:u8 body
  *     kind 1     write         id operation                      (put, delete or touch)
  *     kind 2     txn           id count*compare count*operation count*operation
- *                                                                (compare_codec.ts; success, failure)
+ *                                                                (operation_codec.ts; success, failure)
  *     kind 3     openSession   -
  *     kind 4     closeSession  session:varint
  *     kind 5     expire        count*key
@@ -22,7 +22,6 @@
  * Invariants: the encoding is canonical. Decoders check counts against the remaining input before allocating.
  * Decoded keys and values are views.
  */
-
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
@@ -38,7 +37,13 @@ import type {
 import { SPACE_USER, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { ByteReader, ByteWriter, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
 import { readAuthChange, writeAuthChange } from './auth_codec.ts';
-import { checkLeaseId, readLeaseCommand, writeLeaseCommand } from './lease_codec.ts';
+import {
+  checkLeaseId,
+  KIND_LEASE_GRANT,
+  KIND_LEASE_REVOKE,
+  readLeaseCommand,
+  writeLeaseCommand,
+} from './lease_codec.ts';
 import { readMaintenanceCommand, writeMaintenanceCommand } from './maintenance_codec.ts';
 import {
   maxOperationBytes,
@@ -57,9 +62,9 @@ export const COMMAND_VERSION = 1;
 export const KIND_WRITE = 1;
 export const KIND_TXN = 2;
 export const KIND_OPEN_SESSION = 3;
-export const KIND_CLOSE_SESSION = 4;
+const KIND_CLOSE_SESSION = 4;
 export const KIND_EXPIRE = 5;
-export const KIND_COMPACT = 6;
+const KIND_COMPACT = 6;
 export const KIND_AUTH_CHANGE = 12;
 export const KIND_AS_USER = 13;
 
@@ -365,7 +370,7 @@ export function checkKey(key: Uint8Array, limits: Pick<ClientCommandLimits, 'max
 }
 
 /** Validates a user key range, whose start may be empty. Throws INVALID_ARGUMENT or KEY_TOO_LARGE. */
-export function checkRange(
+function checkRange(
   start: Uint8Array,
   end: Uint8Array,
   limits: Pick<ClientCommandLimits, 'maxKeyBytes'>,
@@ -441,4 +446,31 @@ export function checkBound(key: Uint8Array, limits: Pick<ClientCommandLimits, 'm
 function keyTooLarge(key: Uint8Array, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): KvError {
   const details = { limit: limits.maxKeyBytes, sizeBytes: key.length - 1 };
   return new KvError('KEY_TOO_LARGE', `a key may have ${limits.maxKeyBytes} bytes`, { details });
+}
+
+/** The id follows the version byte and the kind byte. */
+const ID_AT = 2;
+const KINDS_WITH_ID: readonly unknown[] = [KIND_WRITE, KIND_TXN, KIND_LEASE_GRANT, KIND_LEASE_REVOKE];
+
+const slab = new Slab(REQUEST_SLAB_BYTES);
+
+/** True if the command can carry an id and was encoded with NO_WRITE_ID. */
+export function hasEmptyWriteId(command: Uint8Array): boolean {
+  return KINDS_WITH_ID.includes(command[1]) && command[ID_AT] === 0;
+}
+
+/** Returns a copy with another id. REQUIRES: the command can carry an id, and the new one has a session. */
+export function withWriteId(
+  command: Uint8Array,
+  { session, sequence, acknowledgedBelow }: WriteId,
+): Uint8Array {
+  const outstanding = sequence - acknowledgedBelow;
+  const reader = new ByteReader(command, ID_AT);
+  readWriteId(reader);
+  const bodyAt = ID_AT + varintBytes(session) + varintBytes(sequence) + varintBytes(outstanding);
+  const bytes = slab.allocate(bodyAt + reader.remaining);
+  bytes.set(reader.rest(), bodyAt);
+  for (let i = 0; i < ID_AT; i++) bytes[i] = command[i]!;
+  putVarint(bytes, putVarint(bytes, putVarint(bytes, ID_AT, session), sequence), outstanding);
+  return bytes;
 }

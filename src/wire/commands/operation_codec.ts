@@ -1,5 +1,5 @@
 /**
- * Binary encoding of the operations within a command.
+ * Binary encoding of the operations and comparisons within a command.
  *
  *     put     1  flags key [ttlMs:varint] [lease:u64] [value]
  *                flags: 1 prevKv, 2 ttlMs present, 4 lease present, 8 ignoreValue (no value follows),
@@ -9,11 +9,16 @@
  *     range   3  flags key [end] [revision:varint] [limit:varint]
  *                flags: 1 keysOnly, 2 end, 4 revision, 8 limit present, 16 descending by key
  *     touch   4  0     key ttlMs:varint
- *     txn     5  0     count*compare count*operation count*operation  (compare_codec.ts; success, failure)
+ *     txn     5  0     count*compare count*operation count*operation  (success, failure)
  *     select  6  flags selection key [end] [revision:varint]          (selection_codec.ts)
  *                flags: 2 end, 4 revision present
  *
  * Operation numbers 7 and above are unassigned.
+ *
+ *     compare := head:u8 key [end] operand        head: target + 8 (end present) + 16 * relation
+ *     target  := 0 value | 1 version | 2 createRevision | 3 modRevision | 4 lease
+ *     relation := 0 = | 1 != | 2 > | 3 <
+ *     operand := value:bytes | lease:u64 (two's complement) | number:varint
  *
  * Invariants:
  * - The encoding is canonical: optional numbers are omitted when 0, and `select` is used only if `range`
@@ -21,22 +26,30 @@
  * - Decoding allows at most `MAX_TXN_DEPTH` nested transactions.
  */
 import { KvError } from '../../foundation/errors.ts';
-import type { Compare, DeleteOp, Operation, PutOp, RangeOp, TxnBody } from '../../kv/model/command.ts';
+import type {
+  Compare,
+  CompareResult,
+  CompareTarget,
+  DeleteOp,
+  Operation,
+  PutOp,
+  RangeOp,
+  TxnBody,
+} from '../../kv/model/command.ts';
 import { MAX_TXN_DEPTH } from '../../kv/model/limits.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
-import { MIN_COMPARE_BYTES, maxCompareBytes, readCompare, writeCompare } from './compare_codec.ts';
 import { isPlainSelection, PLAIN_SELECTION, readSelection, writeSelection } from './selection_codec.ts';
 
 export const OP_PUT = 1;
-export const OP_DELETE = 2;
-export const OP_RANGE = 3;
+const OP_DELETE = 2;
+const OP_RANGE = 3;
 export const OP_TOUCH = 4;
-export const OP_TXN = 5;
-export const OP_SELECT = 6;
+const OP_TXN = 5;
+const OP_SELECT = 6;
 
 export const PUT_PREV_KV = 1;
 export const PUT_TTL = 2;
-export const PUT_LEASE = 4;
+const PUT_LEASE = 4;
 const PUT_IGNORE_VALUE = 8;
 const PUT_IGNORE_LEASE = 16;
 const PUT_FLAGS = 31;
@@ -52,7 +65,7 @@ const RANGE_FLAGS = 31;
 const SELECT_FLAGS = RANGE_END | RANGE_REVISION;
 
 /** One byte each for the operation number, the flags and the key length. */
-export const MIN_OPERATION_BYTES = 3;
+const MIN_OPERATION_BYTES = 3;
 
 export function writeOperation(writer: ByteWriter, operation: Operation, depth = 0): void {
   switch (operation.type) {
@@ -256,4 +269,44 @@ function readSelect(reader: ByteReader, flags: number): RangeOp {
 function requireNonZero(number: number): number {
   if (number === 0) throw malformed('a 0 written out');
   return number;
+}
+
+const TARGETS: readonly CompareTarget[] = ['value', 'version', 'createRevision', 'modRevision', 'lease'];
+const RELATIONS: readonly CompareResult[] = ['=', '!=', '>', '<'];
+const TARGET_BITS = 7;
+const END = 8;
+
+/** One byte each for the head, the key length and the operand. */
+const MIN_COMPARE_BYTES = 3;
+
+function writeCompare(writer: ByteWriter, compare: Compare): void {
+  const { target, result, key, end } = compare;
+  writer.u8(TARGETS.indexOf(target) | (end === undefined ? 0 : END) | (RELATIONS.indexOf(result) << 4));
+  writer.byteString(key);
+  if (end !== undefined) writer.byteString(end);
+  if (target === 'value') writer.byteString(compare.value);
+  else if (target === 'lease') writer.bigU64(BigInt.asUintN(64, compare.lease));
+  else writer.varint(compare.number);
+}
+
+/**
+ * The returned keys and values are views into the input.
+ * @throws KvError PROTOCOL
+ */
+function readCompare(reader: ByteReader): Compare {
+  const head = reader.u8();
+  const target = TARGETS[head & TARGET_BITS];
+  const result = RELATIONS[head >> 4];
+  if (target === undefined || result === undefined) throw malformed(`comparison ${head}`);
+  const key = reader.byteString();
+  const end = (head & END) === 0 ? undefined : reader.byteString();
+  const value = target === 'value' ? reader.byteString() : NO_VALUE;
+  const lease = target === 'lease' ? BigInt.asIntN(64, reader.bigU64()) : 0n;
+  const number = target === 'value' || target === 'lease' ? 0 : reader.varint();
+  return { target, result, key, end, value, lease, number };
+}
+
+/** Returns an upper bound on the comparison's encoded size. */
+function maxCompareBytes({ key, end, value }: Compare): number {
+  return key.length + (end === undefined ? 0 : end.length) + value.length + 32;
 }

@@ -3,8 +3,7 @@
  * client_maintenance_codec.ts.
  */
 
-import type { Alarm } from '../../kv/model/maintenance_command.ts';
-import type { QuotaLimits } from '../../kv/model/quota_command.ts';
+import type { Alarm, QuotaLimits } from '../../kv/model/command.ts';
 
 export interface CompactRequest {
   readonly revision: number;

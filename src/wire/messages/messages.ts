@@ -3,11 +3,12 @@
  * not listed here, because they are passed along as encoded commands (kv/model/command.ts, command_codec.ts).
  *
  * All keys use the stored encoding (kv/model/keyspace.ts).
+ *
+ * Lease IDs are signed 64-bit integers.
  */
-
 import type { StoredRecord } from '../../foundation/record.ts';
-import type { KvEvent, RangeSelection } from '../../kv/model/command.ts';
-import type { Alarm } from '../../kv/model/maintenance_command.ts';
+import type { AuthChange, Grant } from '../../kv/model/auth_types.ts';
+import type { Alarm, KvEvent, RangeSelection } from '../../kv/model/command.ts';
 import type { WatchFilters } from '../../kv/watch/watch_hub.ts';
 import type { Role } from '../../raft/types.ts';
 
@@ -169,4 +170,57 @@ export interface MemberAddResponse {
   readonly id: number;
   readonly clusterId: string;
   readonly members: readonly MemberInfo[];
+}
+
+type WithPassword<Type extends 'userAdd' | 'userChangePassword'> = {
+  readonly type: Type;
+  readonly user: string;
+  /** If undefined, the user cannot authenticate with a password. */
+  readonly password: string | undefined;
+};
+
+/**
+ * An auth change as the client sends it. The receiving node hashes any password before passing the change on.
+ */
+export type AuthRequest =
+  | { readonly type: 'enable' }
+  | WithPassword<'userAdd'>
+  | WithPassword<'userChangePassword'>
+  | Exclude<AuthChange, { readonly type: 'enable' | 'userAdd' | 'userChangePassword' }>;
+
+export interface AuthStatus {
+  readonly enabled: boolean;
+  /** Incremented by every change to users or permissions. */
+  readonly authRevision: number;
+}
+export interface UserInfo {
+  readonly name: string;
+  readonly roles: readonly string[];
+}
+export interface RoleInfo {
+  readonly name: string;
+  readonly grants: readonly Grant[];
+}
+
+export interface LeaseKeepAliveResponse {
+  readonly revision: number;
+  /** The full TTL, restarted by this keep-alive. 0 if the lease does not exist. */
+  readonly ttlMs: number;
+}
+
+export interface LeaseTimeToLiveResponse {
+  readonly revision: number;
+  readonly lease: bigint;
+  /** The granted TTL, or 0 if the lease does not exist. */
+  readonly ttlMs: number;
+  /** Time until expiry. 0 if expiry is imminent, -1 if the lease does not exist. */
+  readonly remainingMs: number;
+  /** The attached keys in order, if requested. */
+  readonly keys: readonly Uint8Array[];
+}
+
+export interface LeasesResponse {
+  readonly revision: number;
+  /** Lease IDs in grant order. */
+  readonly leases: readonly bigint[];
 }

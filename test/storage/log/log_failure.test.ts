@@ -7,7 +7,7 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import type { DiskFile } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
-import type { Durability } from '../../../src/storage/log/writer/batch.ts';
+import type { Durability } from '../../../src/storage/log/writer/segment_space.ts';
 import { failureOf } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';

@@ -11,7 +11,7 @@ import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import { HEADER_BYTES, RECORD_HEADER_BYTES } from '../../../src/storage/log/segments/format.ts';
-import type { Durability } from '../../../src/storage/log/writer/batch.ts';
+import type { Durability } from '../../../src/storage/log/writer/segment_space.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 

@@ -6,8 +6,8 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
-import { EntryCache } from '../../../src/storage/log/entry_cache.ts';
-import { EntryPositions } from '../../../src/storage/log/segments/entry_positions.ts';
+import { EntryCache } from '../../../src/storage/log/segmented_log.ts';
+import { EntryPositions, TermRuns } from '../../../src/storage/log/segments/entry_index.ts';
 import {
   decodeHeader,
   encodeHeader,
@@ -16,13 +16,12 @@ import {
   KIND_HARD_STATE,
   KIND_WATERMARK,
   parseSegmentName,
+  RecordEncoder,
   readU64,
   type SegmentHeader,
   segmentName,
   writeU64,
 } from '../../../src/storage/log/segments/format.ts';
-import { RecordEncoder } from '../../../src/storage/log/segments/record_encoder.ts';
-import { TermRuns } from '../../../src/storage/log/segments/term_runs.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog } from './log_fixture.ts';
 

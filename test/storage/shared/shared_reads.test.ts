@@ -6,7 +6,7 @@
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../../src/storage/engine/engine.ts';
-import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';
+import { MemtablePool } from '../../../src/storage/memtable/memtable.ts';
 import { ControlReader, ControlWriter, MAX_LISTED } from '../../../src/storage/shared/control_block.ts';
 import { type MemoryMessage, SharedReads } from '../../../src/storage/shared/shared_reads.ts';
 import { SharedView } from '../../../src/storage/shared/shared_view.ts';

@@ -8,7 +8,7 @@ import os from 'node:os';
 import * as assert from 'uvu/assert';
 import { automaticCache, processMemory } from '../../../src/storage/process_memory.ts';
 import { BlockCache, ENTRY_BYTES, frameBytes } from '../../../src/storage/tables/lookup/block_cache.ts';
-import { ReadBudget } from '../../../src/storage/tables/lookup/read_budget.ts';
+import { ReadBudget } from '../../../src/storage/tables/lookup/block_source.ts';
 import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/lookup/table_memory.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';

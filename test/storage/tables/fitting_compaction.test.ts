@@ -5,7 +5,7 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Compaction, Merge } from '../../../src/storage/tables/compaction/compaction_picker.ts';
-import { fitToFreeSpace } from '../../../src/storage/tables/compaction/fitting_compaction.ts';
+import { fitToFreeSpace } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import { bytesOfTables } from '../../../src/storage/tables/format/levels.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';

@@ -12,7 +12,7 @@ import {
 import { MemoryDisk, type MemoryDiskOptions } from '../../../src/storage/disk/memory_disk.ts';
 import { FULL } from '../../../src/storage/tables/format/block_layout.ts';
 import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format/format.ts';
-import { InputTable } from '../../../src/storage/tables/merge/input_table.ts';
+import { InputTable } from '../../../src/storage/tables/jobs/merge_job.ts';
 import type { ReadableTable, TableSource } from '../../../src/storage/tables/merge/merge_input.ts';
 import { MergeMemory } from '../../../src/storage/tables/merge/merge_memory.ts';
 import type { PinnedRuns } from '../../../src/storage/tables/merge/open_scan.ts';

@@ -6,6 +6,7 @@ import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import {
   type Compaction,
+  garbageShare,
   lastLevelFor,
   levelScores,
   levelTargets,
@@ -14,7 +15,6 @@ import {
   pickCompaction,
   pickGarbage,
 } from '../../../src/storage/tables/compaction/compaction_picker.ts';
-import { garbageShare } from '../../../src/storage/tables/compaction/garbage.ts';
 import {
   bytesOfTables,
   LEVEL_COUNT,

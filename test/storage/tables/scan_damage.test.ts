@@ -9,7 +9,7 @@ import { compareRecords, type ScanRequest, type StoredRecord } from '../../../sr
 import { crc32 } from '../../../src/storage/crc32.ts';
 import { tablePath } from '../../../src/storage/tables/format/format.ts';
 import { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
-import { RunPins } from '../../../src/storage/tables/merge/pinned_runs.ts';
+import { RunPins } from '../../../src/storage/tables/merge/open_scan.ts';
 import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
 import { TablesSnapshot } from '../../../src/storage/tables/merge/tables_snapshot.ts';
 import { thrownBy } from '../../outcomes.ts';

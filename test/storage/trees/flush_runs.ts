@@ -6,7 +6,7 @@
 import type { AppliedState, StoredRecord } from '../../../src/foundation/record.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
 import type { Memtable } from '../../../src/storage/memtable/memtable.ts';
-import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';
+import { MemtablePool } from '../../../src/storage/memtable/memtable.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
 import { runOf } from '../record_model.ts';
 

@@ -16,7 +16,7 @@ import { FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../../src/founda
 import { realPorts } from '../../../src/real_ports.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
-import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';
+import { MemtablePool } from '../../../src/storage/memtable/memtable.ts';
 import { seeded } from '../../seeded.ts';
 import { problemOf, writeValue } from './checksummed_values.ts';
 import { availableSubjects } from './subjects_here.ts';

@@ -2,7 +2,7 @@
 import type { Grant, PermissionKind } from '../../../kv/model/auth_types.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import { actionOf } from '../../../wire/commands/actions.ts';
-import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
+import type { AuthRequest } from '../../../wire/messages/messages.ts';
 import { etcdError } from '../etcd_errors.ts';
 import * as messages from '../messages/auth.ts';
 import type { ResponseHeader } from '../messages/kv.ts';

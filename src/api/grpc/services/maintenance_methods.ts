@@ -1,5 +1,5 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
-import type { Alarm } from '../../../kv/model/maintenance_command.ts';
+import type { Alarm } from '../../../kv/model/command.ts';
 import type { SnapshotStream } from '../../../service/service.ts';
 import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';

@@ -10,13 +10,12 @@ import type { Clock } from '../../../foundation/ports.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
 import { checkCommandAccess, checkReadAccess } from '../../../kv/auth/auth_check.ts';
 import type { AuthChange } from '../../../kv/model/auth_types.ts';
-import type { PlainCommand } from '../../../kv/model/command.ts';
+import type { PlainCommand, Refusal } from '../../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
-import type { Refusal } from '../../../kv/model/refusal.ts';
 import { type AdministrationCall, CALL_PERMISSIONS } from '../../../service/call_permissions.ts';
 import { type Identity, UNKNOWN_USER_GENERATION } from '../../../service/identity.ts';
 import type { MayAccess } from '../../../service/limits/quota_rate_limiter.ts';
-import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
+import type { AuthRequest } from '../../../wire/messages/messages.ts';
 import { hasAction, refuseEscalation } from './escalation.ts';
 
 export class AuthGate {

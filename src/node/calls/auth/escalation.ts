@@ -10,9 +10,9 @@
  */
 import type { AuthTable, UserPermissions } from '../../../kv/auth/auth.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
-import type { Refusal } from '../../../kv/model/refusal.ts';
+import type { Refusal } from '../../../kv/model/command.ts';
 import { ACTIONS, type AdminAction, actionKey, actionOf } from '../../../wire/commands/actions.ts';
-import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
+import type { AuthRequest } from '../../../wire/messages/messages.ts';
 
 export function hasAction({ root, write }: UserPermissions, action: AdminAction): boolean {
   return root || write.coversKey(actionKey(action));

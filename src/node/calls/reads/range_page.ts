@@ -7,8 +7,7 @@
  */
 
 import { keyAfter } from '../../../foundation/record.ts';
-import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
-import { needsNoValues, scansReverse } from '../../../kv/ranges/range_selection.ts';
+import { needsNoValues, RangeCollector, scansReverse } from '../../../kv/ranges/range_collector.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import type { RangePageRequest, RangePageResponse } from '../../../wire/messages/messages.ts';
 

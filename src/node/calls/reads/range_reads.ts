@@ -12,9 +12,13 @@
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
-import { recordBytes } from '../../../kv/model/records.ts';
-import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
-import { needsFullScan, needsNoValues, scansReverse } from '../../../kv/ranges/range_selection.ts';
+import { recordBytes } from '../../../kv/model/limits.ts';
+import {
+  needsFullScan,
+  needsNoValues,
+  RangeCollector,
+  scansReverse,
+} from '../../../kv/ranges/range_collector.ts';
 import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
 import type { RangeRequest, RangeResponse } from '../../../wire/messages/messages.ts';

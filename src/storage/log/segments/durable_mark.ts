@@ -13,10 +13,9 @@
  * - A missing or unreadable mark is ignored.
  */
 import { crc32 } from '../../crc32.ts';
-import { type Disk, DiskError } from '../../disk/disk.ts';
-import { parentOf } from '../../disk/durable_directory.ts';
+import { type Disk, DiskError, parentOf } from '../../disk/disk.ts';
 import { readU64, writeU64 } from './format.ts';
-import { isNoSpace } from './storage_failure.ts';
+import { isNoSpace } from './segment.ts';
 
 const SUFFIX = '.durable';
 const MAGIC = new TextEncoder().encode('KVLMARK\n');

@@ -7,32 +7,25 @@
  * or vote change, when idle, and on close.
  */
 import { KvError } from '../../../foundation/errors.ts';
-import type { TimerHandle } from '../../../foundation/ports.ts';
+import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
-import type { Entry } from '../../../raft/types.ts';
-import { DiskError } from '../../disk/disk.ts';
+import type { Entry, HardState } from '../../../raft/types.ts';
+import { type Disk, DiskError, type DiskFile } from '../../disk/disk.ts';
 import type { DurableMark } from '../segments/durable_mark.ts';
-import { KIND_CLOSE, KIND_HARD_STATE, KIND_WATERMARK, recordBytes, writeU64 } from '../segments/format.ts';
-import { RecordEncoder } from '../segments/record_encoder.ts';
-import type { Segment } from '../segments/segment.ts';
-import { isNoSpace, storageFailed } from '../segments/storage_failure.ts';
+import type { EntryPositions } from '../segments/entry_index.ts';
 import {
-  type Batch,
-  type ControlRecord,
-  HARD_STATE_BYTES,
-  type LogStart,
-  recordWritten,
-  sizeOf,
-  type WriterOptions,
-  type WriterState,
-} from './batch.ts';
-import { BatchQueue } from './batch_queue.ts';
-import { beginSegment } from './begin_segment.ts';
-import { GroupCommit } from './group_commit.ts';
-import { IdleSeal, type SealableLog } from './idle_seal.ts';
-import { ObsoleteSegments } from './obsolete_segments.ts';
-import { SegmentSpace } from './segment_space.ts';
-import { writeUnlessFull } from './write_unless_full.ts';
+  encodeHeader,
+  HEADER_BYTES,
+  KIND_CLOSE,
+  KIND_HARD_STATE,
+  KIND_WATERMARK,
+  RecordEncoder,
+  recordBytes,
+  writeU64,
+} from '../segments/format.ts';
+import { isNoSpace, type Segment, storageFailed } from '../segments/segment.ts';
+import { GroupCommit, IdleSeal, type SealableLog } from './group_commit.ts';
+import { type Durability, ObsoleteSegments, SegmentSpace } from './segment_space.ts';
 
 /** In relaxed mode, the queue is written as soon as it reaches this size. */
 const RELAXED_BATCH_BYTES = 1024 * 1024;
@@ -445,4 +438,224 @@ export class LogWriter implements SealableLog {
   #rejectQueued(error: KvError): void {
     for (const batch of this.#queue.takeAll()) batch.waiter?.reject(error);
   }
+}
+
+/** The data of a hard state record is the vote. */
+const HARD_STATE_BYTES = recordBytes(8);
+
+/** A control record, as opposed to a Raft entry. */
+interface ControlRecord {
+  readonly kind: number;
+  readonly index: number;
+  readonly term: number;
+  readonly data: Uint8Array;
+}
+
+/** The log starts after this entry. Segments below `lowestSequence` are obsolete. */
+export interface LogStart {
+  index: number;
+  term: number;
+  lowestSequence: number;
+}
+
+/** A group of records that goes to disk in a single write. */
+interface Batch {
+  /** Whether to write the current hard state before the entries. */
+  readonly hardState: boolean;
+  readonly entries: readonly Entry[];
+  readonly mark: ControlRecord | undefined;
+  bytes: number;
+  /** Whether the batch must be durable before its waiter resolves. */
+  readonly sync: boolean;
+  readonly waiter: { resolve(): void; reject(error: unknown): void } | undefined;
+}
+
+interface WriterOptions {
+  readonly disk: Disk;
+  readonly path: string;
+  readonly durability: Durability;
+  readonly relaxedFlushMs: number;
+  readonly segmentSizeBytes: number;
+  readonly preallocateBytes: number;
+  readonly ports: Ports;
+}
+
+export interface WriterState {
+  hardState: HardState;
+  readonly start: LogStart;
+  readonly positions: EntryPositions;
+  /** The last entry that is written (not only queued). */
+  readonly written: { index: number; term: number };
+}
+
+/** Returns the encoded size of a batch. */
+function sizeOf(hardState: boolean, entries: readonly Entry[], mark: ControlRecord | undefined): number {
+  let bytes = hardState ? HARD_STATE_BYTES : 0;
+  for (let i = 0; i < entries.length; i++) bytes += recordBytes(entries[i]!.data.length);
+  if (mark !== undefined) bytes += recordBytes(mark.data.length);
+  return bytes;
+}
+
+/** Records the positions of entries that were written one after another from `firstPosition`. */
+function recordWritten(
+  { positions, written }: WriterState,
+  entries: readonly Entry[],
+  firstPosition: number,
+): void {
+  let position = firstPosition;
+  for (let i = 0; i < entries.length; i++) {
+    const { index, term, data } = entries[i]!;
+    if (index !== positions.next) positions.truncate(index);
+    positions.push(position, data.length);
+    position += recordBytes(data.length);
+    written.index = index;
+    written.term = term;
+  }
+}
+
+/**
+ * A FIFO queue of unwritten batches that wait for space, for a reset to finish, or for the relaxed flush
+ * timer.
+ *
+ * Invariant: `bytes` is the total size of the queued batches.
+ */
+class BatchQueue {
+  bytes = 0;
+  #batches: Batch[] = [];
+  /** The last batch's entries, while more may be added to it. */
+  #openEntries: Entry[] | undefined;
+
+  get length(): number {
+    return this.#batches.length;
+  }
+
+  push(batch: Batch): void {
+    this.#openEntries = undefined;
+    this.#batches.push(batch);
+    this.bytes += batch.bytes;
+  }
+
+  /** Queues entries that have no waiter. Merges them into the last batch until it exceeds `limitBytes`. */
+  add(entries: readonly Entry[], limitBytes: number): void {
+    const bytes = sizeOf(false, entries, undefined);
+    const last = this.#batches.at(-1);
+    if (this.#openEntries === undefined || last === undefined || last.bytes > limitBytes) {
+      const own = [...entries];
+      this.push({ hardState: false, entries: own, mark: undefined, bytes, sync: false, waiter: undefined });
+      this.#openEntries = own;
+      return;
+    }
+    for (const entry of entries) this.#openEntries.push(entry);
+    last.bytes += bytes;
+    this.bytes += bytes;
+  }
+
+  /**
+   * Dequeues batches in order until `tryWrite` returns false, and returns the rejected batch. That batch
+   * stays queued, as does one for which `tryWrite` throws.
+   */
+  drain(tryWrite: (batch: Batch) => boolean): Batch | undefined {
+    this.#openEntries = undefined;
+    let done = 0;
+    try {
+      for (; done < this.#batches.length; done++) {
+        const batch = this.#batches[done]!;
+        if (!tryWrite(batch)) return batch;
+        this.bytes -= batch.bytes;
+      }
+      return undefined;
+    } finally {
+      this.#batches.splice(0, done);
+    }
+  }
+
+  /** Removes and returns all batches. */
+  takeAll(): Batch[] {
+    const all = this.#batches;
+    this.#batches = [];
+    this.#openEntries = undefined;
+    this.bytes = 0;
+    return all;
+  }
+}
+
+/**
+ * Writes a segment's header from the log's `start`, its `last` entry and the durable position `synced`.
+ * Returns false, leaving the segment unchanged, if the disk is full.
+ * REQUIRES: `segment.position` is set.
+ * @throws DiskError, or KvError STORAGE_FAILED.
+ */
+function beginSegment(
+  segment: Segment,
+  state: WriterState,
+  start: LogStart,
+  last: { readonly index: number; readonly term: number },
+  synced: number,
+): boolean {
+  const header = encodeHeader(
+    {
+      sequence: segment.sequence,
+      position: segment.position,
+      synced,
+      lowestSequence: start.lowestSequence,
+      startIndex: start.index,
+      startTerm: start.term,
+      lastIndex: last.index,
+      lastTerm: last.term,
+      ...state.hardState,
+    },
+    segment.seed,
+  );
+  const { file } = segment;
+  const outcome = writeUnlessFull(file, [header], 0);
+  if (outcome === 'refused') return false;
+  // Recovery might accept the partial header as valid, so fail the log.
+  if (outcome === 'torn') {
+    const error = new DiskError('NO_SPACE', file.path, `${file.path}: part of a header cannot be taken back`);
+    throw storageFailed(error);
+  }
+  segment.end = HEADER_BYTES;
+  return true;
+}
+
+/** Enough zeros to erase a segment header or a record header. */
+const ZERO_HEADER = new Uint8Array(HEADER_BYTES);
+
+/**
+ * - written: the whole write succeeded.
+ * - refused: the disk is full, and nothing remains that could parse as a record or header.
+ * - torn: the disk is full, and the partial write could not be erased.
+ */
+type WriteOutcome = 'written' | 'refused' | 'torn';
+
+/**
+ * Handles log writes that unexpectedly hit a full disk.
+ *
+ * Such a write may be partly on disk, and zeros preallocated after it could complete it into a valid record.
+ * Its start is therefore overwritten with zeros.
+ *
+ * Attempts a write. If it does not succeed, the caller must retry at the same offset before writing past it.
+ * @throws DiskError
+ */
+function writeUnlessFull(file: DiskFile, parts: readonly Uint8Array[], offset: number): WriteOutcome {
+  try {
+    file.writeSync(parts, offset);
+    return 'written';
+  } catch (error) {
+    if (!isNoSpace(error)) throw error;
+    return erasePartialWrite(file, offset) ? 'refused' : 'torn';
+  }
+}
+
+function erasePartialWrite(file: DiskFile, offset: number): boolean {
+  try {
+    // Overwriting needs no free space, except on copy-on-write file systems.
+    file.writeSync([ZERO_HEADER], offset);
+  } catch (error) {
+    // Ignore NO_SPACE, because the read below determines the result.
+    if (!isNoSpace(error)) throw error;
+  }
+  const found = new Uint8Array(HEADER_BYTES);
+  file.readSync(found, offset);
+  return found.every((byte) => byte === 0);
 }

@@ -10,8 +10,7 @@
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { HEADER_BYTES, type SegmentName, segmentName } from '../segments/format.ts';
-import { Segment } from '../segments/segment.ts';
-import { awaitSync, isNoSpace } from '../segments/storage_failure.ts';
+import { awaitSync, isNoSpace, Segment } from '../segments/segment.ts';
 
 const RECYCLED = '.recycled';
 const MAX_FILES = 4;

@@ -15,10 +15,9 @@
 import { exponentialBounds, Histogram } from '../../../foundation/observability/metrics/instruments.ts';
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { Disk } from '../../disk/disk.ts';
+import { removeFile } from '../recovery/recovery.ts';
 import { HEADER_BYTES } from '../segments/format.ts';
-import type { Segment } from '../segments/segment.ts';
-import { awaitSync, isNoSpace } from '../segments/storage_failure.ts';
-import type { Durability } from './batch.ts';
+import { awaitSync, isNoSpace, type Segment } from '../segments/segment.ts';
 import { SegmentFiles } from './segment_files.ts';
 
 const RETRY_MS = 1000;
@@ -46,7 +45,12 @@ const CLOCK_CHECK_BYTES = 1024 * 1024;
 /** Histogram buckets from 256 bytes to 16 MiB. */
 const APPEND_BOUNDS = exponentialBounds(256, 4, 9);
 
-export interface SpaceOptions {
+/**
+ * When an append is acknowledged: after fsync, after the write to the OS, or once it is buffered in memory.
+ */
+export type Durability = 'fsync' | 'os' | 'relaxed';
+
+interface SpaceOptions {
   readonly disk: Disk;
   readonly path: string;
   readonly ports: Ports;
@@ -426,3 +430,47 @@ export class SegmentSpace {
 
 /** Ignores the outcome of a promise whose error is handled elsewhere. */
 function ignore(): void {}
+
+/**
+ * Deletes or recycles segments that are no longer part of the log.
+ *
+ * Invariants:
+ * - Segments are removed oldest first, and each removal is durable before the next, so a crash leaves no gap.
+ * - A removal that fails with NO_SPACE is retried with the next removal or at the next start.
+ */
+export class ObsoleteSegments {
+  readonly #disk: Disk;
+  readonly #path: string;
+  readonly #space: SegmentSpace;
+  readonly #segments: Segment[] = [];
+
+  /** @param path the log's directory */
+  constructor(disk: Disk, path: string, space: SegmentSpace) {
+    this.#disk = disk;
+    this.#path = path;
+    this.#space = space;
+  }
+
+  /**
+   * REQUIRES: the record or header that makes these segments obsolete is durable.
+   * @throws DiskError
+   */
+  async remove(segments: readonly Segment[]): Promise<void> {
+    this.#segments.push(...segments);
+    try {
+      for (let segment = this.#segments[0]; segment !== undefined; segment = this.#segments[0]) {
+        await this.#space.release(segment);
+        if (this.#space.recycles) await this.#space.files.keep(segment);
+        else await removeFile(this.#disk, this.#path, segment.file.path, segment.file);
+        this.#segments.shift();
+      }
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const segment of this.#segments) await segment.file.close();
+    await this.#space.files.clear();
+  }
+}

@@ -21,6 +21,8 @@
  *   it overlaps.
  * - Every output-level table within the inputs' key span is an input. Damaged tables never are.
  */
+
+import { compareKeys } from '../../../foundation/record.ts';
 import {
   bytesOfTables,
   DEEPEST_LEVEL,
@@ -29,8 +31,6 @@ import {
   type PlacedTable,
   spanOf,
 } from '../format/levels.ts';
-import { garbageBytes, garbageShare, mayHoldGarbage } from './garbage.ts';
-import { flushedUpTo, groupPriority, groupsOfLevel0, type OverlapGroup } from './overlap_groups.ts';
 
 export interface CompactionOptions {
   /** Approximately the total size of `l0Trigger` flushes. */
@@ -143,7 +143,7 @@ export function pickGarbage(
  * Plans a merge of sorted runs (newest first) into `level`.
  * REQUIRES: the inputs satisfy the invariants at the top of this file.
  */
-export function planMerge(
+function planMerge(
   levels: Levels,
   inputs: readonly (readonly PlacedTable[])[],
   level: number,
@@ -168,7 +168,7 @@ export function planMerge(
 }
 
 /** Returns the level 0 tables that overlap `span` and were flushed before all of `tables`. */
-export function olderInLevel0(
+function olderInLevel0(
   levels: Levels,
   tables: readonly PlacedTable[],
   span: KeySpan = spanOf(tables),
@@ -412,4 +412,193 @@ class Picker {
 interface LevelInputs {
   readonly upper: readonly PlacedTable[];
   readonly lower: readonly PlacedTable[];
+}
+
+/** Transitively overlapping tables from levels 0 and 1, with at least one from level 0. */
+interface OverlapGroup {
+  /** The level 0 tables, in that level's order. */
+  readonly upper: PlacedTable[];
+  /** The level 1 tables, in key order. */
+  readonly lower: PlacedTable[];
+  readonly all: PlacedTable[];
+}
+
+/** Ranks groups by their number of runs. Ties favor the smaller share of level 1 bytes. */
+function groupPriority(group: OverlapGroup): number {
+  const runs = new Set(group.upper.map((table) => table.flushSequence)).size;
+  const upperBytes = bytesOfTables(group.upper);
+  return runs + upperBytes / (upperBytes + bytesOfTables(group.lower) + 1);
+}
+
+/** Groups the tables of levels 0 and 1 that must be compacted together, because their keys overlap. */
+function groupsOfLevel0(levels: Levels): OverlapGroup[] {
+  const upper = new Set(levels.level(0));
+  const inOrder = [...levels.level(0), ...levels.level(1)].sort((a, b) =>
+    compareKeys(a.info.smallestKey, b.info.smallestKey),
+  );
+  const members: PlacedTable[][] = [];
+  let groupEnd: Uint8Array | undefined;
+  for (const table of inOrder) {
+    const { smallestKey, largestKey } = table.info;
+    const overlapsGroup: boolean = groupEnd !== undefined && compareKeys(smallestKey, groupEnd) <= 0;
+    if (overlapsGroup) members.at(-1)!.push(table);
+    else members.push([table]);
+    if (!overlapsGroup || compareKeys(largestKey, groupEnd!) > 0) groupEnd = largestKey;
+  }
+  const level0 = levels.level(0);
+  return members
+    .filter((tables) => tables.some((table) => upper.has(table)))
+    .map((tables) => {
+      const set = new Set(tables);
+      return {
+        upper: level0.filter((table) => set.has(table)),
+        lower: levels.level(1).filter((table) => set.has(table)),
+        all: tables,
+      };
+    });
+}
+
+/** Returns the part of a group that was flushed up to `flushSequence`. Newer tables may stay in level 0. */
+function flushedUpTo(levels: Levels, group: OverlapGroup, flushSequence: number): OverlapGroup {
+  const upper = group.upper.filter((table) => table.flushSequence <= flushSequence);
+  const lower = [...levels.overlapping(1, spanOf(upper))];
+  return { upper, lower, all: [...upper, ...lower] };
+}
+
+/** Returns the fraction of revisions in (after, largest] that are at or below `revision`. */
+function compactedFraction(after: number, largest: number, revision: number): number {
+  if (revision <= after) return 0;
+  return revision >= largest ? 1 : (revision - after) / (largest - after);
+}
+
+/** Estimates the number of versions superseded within the table at or below the compact revision. */
+function supersededCount({ info, cleanedRevision }: PlacedTable, compactRevision: number): number {
+  if (cleanedRevision >= info.largestRevision) return 0;
+  const after = Math.max(cleanedRevision, info.smallestRevision - 1);
+  return (info.recordCount - info.keyCount) * compactedFraction(after, info.largestRevision, compactRevision);
+}
+
+/**
+ * Estimates the tombstones at or below the compact revision that a rewrite removes (at the bottom) or moves
+ * down.
+ */
+function tombstoneCount(table: PlacedTable, compactRevision: number, isBottom: boolean): number {
+  const { info, cleanedRevision } = table;
+  if (compactRevision >= info.largestRevision) return info.tombstoneCount;
+  const smallest = info.smallestRevision - 1;
+  const after = isBottom ? Math.max(cleanedRevision, smallest) : smallest;
+  return info.tombstoneCount * compactedFraction(after, info.largestRevision, compactRevision);
+}
+
+/** A cheap precheck. Returns false if the table certainly has no garbage. */
+function mayHoldGarbage({ info }: PlacedTable, compactRevision: number): boolean {
+  return (
+    info.smallestRevision <= compactRevision && (info.recordCount > info.keyCount || info.tombstoneCount > 0)
+  );
+}
+
+/**
+ * Estimates from a table's property counts how much a rewrite would remove. Revisions are assumed to be
+ * uniformly distributed over the table's revision range.
+ *
+ * Invariant: a table whose `cleanedRevision` has reached the compact revision has no estimated garbage,
+ * except for tombstones that a rewrite is certain to remove or move down.
+ *
+ * Estimates the removable fraction of a table's records. `isBottom` means that no deeper table overlaps it.
+ */
+export function garbageShare(table: PlacedTable, compactRevision: number, isBottom: boolean): number {
+  if (compactRevision === 0) return 0;
+  const count = supersededCount(table, compactRevision) + tombstoneCount(table, compactRevision, isBottom);
+  return Math.min(1, count / table.info.recordCount);
+}
+
+/** Estimates the removable bytes. Each tombstone also frees a version of `hiddenBytes` in a deeper level. */
+export function garbageBytes(
+  table: PlacedTable,
+  compactRevision: number,
+  isBottom: boolean,
+  hiddenBytes: number,
+): number {
+  const { info } = table;
+  const recordBytes = info.fileBytes / info.recordCount;
+  return (
+    Math.min(
+      info.fileBytes,
+      garbageShare(table, compactRevision, isBottom) * info.recordCount * recordBytes,
+    ) +
+    hiddenBytes * tombstoneCount(table, compactRevision, isBottom)
+  );
+}
+
+/**
+ * Reduces a compaction to a part that fits in the available disk space.
+ *
+ * A merge writes its output before deleting its inputs, so it may need as much free space as the whole store.
+ * The fallbacks are:
+ *
+ * 1. Merge only the oldest level 0 runs that fit, or one table of a deeper level, with the tables they
+ *    overlap.
+ * 2. If that is still too large, split the upper tables one at a time at the boundaries of the tables below
+ *    (`split`). Each piece then overlaps at most one table and can be merged with it alone.
+ *
+ * A part therefore needs space for at most two tables (docs/decisions/0019_room_to_work_free.md).
+ *
+ * The picker's invariants hold. A level 0 run moves down only if no older overlapping run
+ * stays behind. Splitting terminates, because a piece is never split again over the same lower tables.
+ *
+ * Returns `merge` if it fits, otherwise a part that fits, or undefined if none does.
+ */
+export function fitToFreeSpace(
+  levels: Levels,
+  merge: Merge,
+  options: CompactionOptions,
+  fits: (merge: Merge) => boolean,
+): Compaction | undefined {
+  if (fits(merge)) return merge;
+  const inputs = new Set(merge.inputs.flat());
+  const from = merge.level - 1;
+  const upper = from < 0 ? [] : levels.level(from).filter((table) => inputs.has(table));
+  const parts = from === 0 ? oldestRuns(upper) : upper.map((table) => [[table]]);
+  for (const runs of parts) {
+    const tables = runs.flat();
+    const lower = tables.length === 0 ? [] : levels.overlapping(from + 1, spanOf(tables));
+    if (lower.length === 0 && runs.length === 1) return { kind: 'move', tables, from, level: from + 1 };
+    const part = planMerge(levels, [...runs, lower], from + 1, merge.reason, options);
+    if (fits(part)) return part;
+  }
+  return firstSplit(levels, upper, from, options, fits);
+}
+
+/**
+ * Returns shrinking subsets of the level 0 runs: all but the newest, all but the newest two, and so on. Each
+ * is ordered newest first.
+ */
+function oldestRuns(upper: readonly PlacedTable[]): PlacedTable[][][] {
+  const bySequence = new Map<number, PlacedTable[]>();
+  for (const table of upper) {
+    const run = bySequence.get(table.flushSequence);
+    if (run === undefined) bySequence.set(table.flushSequence, [table]);
+    else run.push(table);
+  }
+  const runs = [...bySequence.values()];
+  return runs.slice(1).map((_, at) => runs.slice(at + 1));
+}
+
+function firstSplit(
+  levels: Levels,
+  upper: readonly PlacedTable[],
+  from: number,
+  options: CompactionOptions,
+  fits: (merge: Merge) => boolean,
+): Merge | undefined {
+  for (const table of upper) {
+    const cutBefore = levels
+      .overlapping(from + 1, table.info)
+      .map(({ info }) => info.smallestKey)
+      .filter((key) => compareKeys(key, table.info.smallestKey) > 0);
+    if (cutBefore.length === 0) continue;
+    const split: Merge = { ...planMerge(levels, [[table]], from, 'split', options), cutBefore };
+    if (fits(split)) return split;
+  }
+  return undefined;
 }

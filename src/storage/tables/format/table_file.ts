@@ -6,8 +6,10 @@
  *
  * Invariant: reads never throw DiskError.
  */
-import { KvError } from '../../../foundation/errors.ts';
+import { corruptFile, KvError } from '../../../foundation/errors.ts';
 import { DiskError, type DiskFile } from '../../disk/disk.ts';
+import { newerFormatError } from '../../newer_format.ts';
+import { type Decoded, FORMAT_VERSION } from './format.ts';
 
 /** The subset of `DiskFile` that table readers use. */
 export type ReadableFile = Pick<DiskFile, 'path' | 'readSync' | 'read' | 'sizeBytes' | 'close'>;
@@ -56,4 +58,14 @@ export function wrapReadError(error: unknown, file: string, offset: number): unk
     cause: error,
     details: { file, offset, problem, diskError: error.code },
   });
+}
+
+/**
+ * Returns the decoded value.
+ * @throws KvError CORRUPT, or UNSUPPORTED_VERSION for a table from a newer release.
+ */
+export function decodedOrThrow<T>(file: string, offset: number, decoded: Decoded<T>): T {
+  if (decoded.ok) return decoded.value;
+  if (decoded.newerVersion === undefined) throw corruptFile(file, offset, decoded.problem);
+  throw newerFormatError(file, offset, decoded.newerVersion, FORMAT_VERSION);
 }

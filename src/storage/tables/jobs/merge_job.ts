@@ -10,12 +10,21 @@
  * - A failed or cancelled job deletes everything it wrote.
  * - Outputs are synced and renamed to their final names. The directory is not synced.
  */
-import { KvError } from '../../../foundation/errors.ts';
+import { corruptFile, KvError } from '../../../foundation/errors.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
-import { type TableInfo, type TableOptions, tablePath } from '../format/format.ts';
-import { InputTable } from '../merge/input_table.ts';
+import {
+  type Decoded,
+  decodeFooter,
+  FOOTER_BYTES,
+  type TableInfo,
+  type TableOptions,
+  tablePath,
+} from '../format/format.ts';
+import { decodeIndex } from '../format/index_section.ts';
+import { decodedOrThrow, type ReadableFile, TableFile } from '../format/table_file.ts';
 import { CUT, DONE, MergeCursor, OUT_FULL, TOO_LARGE } from '../merge/merge_cursor.ts';
+import type { ReadableTable, TableSource } from '../merge/merge_input.ts';
 import type { MergeMemory, MergeMemoryPool } from '../merge/merge_memory.ts';
 import { BlockBuilder } from '../writer/block_builder.ts';
 import { TableWriter } from '../writer/table_writer.ts';
@@ -25,7 +34,7 @@ const STEP_BYTES = 256 * 1024;
 const WINDOW_BYTES = 256 * 1024;
 const RANGE_BYTES = 16;
 
-export interface MergePace {
+interface MergePace {
   /** Called about every 256 KiB with the bytes processed since the last call. May delay the merge. */
   step(bytes: number): MaybePromise<void>;
 }
@@ -255,4 +264,64 @@ function coalesceRanges(ranges: readonly KeyBounds[]): KeyBounds[] {
       joined[joined.length - 1] = { smallestKey: last.smallestKey, largestKey: range.largestKey };
   }
   return joined;
+}
+
+/**
+ * An input table of a compaction. It is open only while the merge reads it.
+ *
+ * Invariants:
+ * - A file that does not match its `TableInfo` is reported as corrupt.
+ * - The index is validated before any block is read.
+ */
+export class InputTable implements TableSource {
+  readonly info: TableInfo;
+  readonly #disk: Disk;
+  readonly #path: string;
+  readonly #sync: boolean;
+  #file: ReadableFile | undefined;
+
+  constructor(disk: Disk, directory: string, info: TableInfo, sync: boolean) {
+    this.info = info;
+    this.#disk = disk;
+    this.#path = tablePath(directory, info.fileNumber);
+    this.#sync = sync;
+  }
+
+  /** @throws KvError CORRUPT; DiskError when the file cannot be opened */
+  async open(): Promise<ReadableTable> {
+    const file = new TableFile(await this.#disk.open(this.#path, 'read'));
+    this.#file = file;
+    const { fileBytes, fileNumber } = this.info;
+    const sizeBytes = file.sizeBytes();
+    const footerAt = sizeBytes - FOOTER_BYTES;
+    if (sizeBytes !== fileBytes || footerAt < 0)
+      throw corruptFile(this.#path, sizeBytes, `the file has ${sizeBytes} B instead of ${fileBytes} B`);
+    const footer = this.#unwrap(
+      decodeFooter(await this.#read(file, footerAt, FOOTER_BYTES), sizeBytes),
+      footerAt,
+    );
+    if (footer.fileNumber !== fileNumber)
+      throw corruptFile(this.#path, footerAt, `the file is table ${footer.fileNumber}`);
+    const section = await this.#read(file, footer.indexOffset, footer.indexLength);
+    const index = this.#unwrap(decodeIndex(section, footer.filterOffset), footer.indexOffset);
+    return { file, index };
+  }
+
+  close(): void {
+    const file = this.#file;
+    this.#file = undefined;
+    // Ignore close errors: the file is read-only, and the descriptor is released either way.
+    file?.close().then(undefined, () => undefined);
+  }
+
+  async #read(file: ReadableFile, offset: number, length: number): Promise<Uint8Array> {
+    const bytes = new Uint8Array(length);
+    const count = this.#sync ? file.readSync(bytes, offset) : await file.read(bytes, offset);
+    if (count < length) throw corruptFile(this.#path, offset + count, 'the file ends too early');
+    return bytes;
+  }
+
+  #unwrap<T>(decoded: Decoded<T>, offset: number): T {
+    return decodedOrThrow(this.#path, offset, decoded);
+  }
 }

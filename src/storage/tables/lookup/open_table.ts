@@ -28,8 +28,7 @@ import {
   tablePath,
 } from '../format/format.ts';
 import { INDEX_ENTRY_BYTES, INDEX_HEADER_BYTES, IndexView } from '../format/index_section.ts';
-import { decodedOrThrow } from '../format/table_damage.ts';
-import { type ReadableFile, TableFile } from '../format/table_file.ts';
+import { decodedOrThrow, type ReadableFile, TableFile } from '../format/table_file.ts';
 import type { TableMemory } from './table_memory.ts';
 
 const TABLE_HEADER_BYTES = 128;

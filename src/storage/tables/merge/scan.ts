@@ -22,7 +22,7 @@ import {
   type VersionsRequest,
 } from '../../../foundation/record.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
-import { ReadBudget } from '../lookup/read_budget.ts';
+import { ReadBudget } from '../lookup/block_source.ts';
 import type { MergeInput } from './merge_input.ts';
 import { MergeMemoryPool } from './merge_memory.ts';
 import { OpenScan, type PinnedRuns, type ScanParams, type ScanPosition } from './open_scan.ts';

@@ -13,8 +13,7 @@ import { ADDED, CUT, MAX_ENTRY_KEY_BYTES, MAX_ENTRY_VALUE_BYTES } from '../forma
 import type { TableInfo } from '../format/format.ts';
 import { isCount } from '../format/format.ts';
 import { BlockBuilder } from './block_builder.ts';
-import { TableOutput, type TableOutputOptions } from './table_output.ts';
-import { checkTableOptions } from './table_writer.ts';
+import { checkTableOptions, TableOutput, type TableOutputOptions } from './table_writer.ts';
 
 export interface RecordTablesJob extends TableOutputOptions {
   /** Pages in record order. Their views must stay valid until the next page is requested. */

@@ -1,7 +1,7 @@
 /** Node-level metrics: health, storage use, and state such as watches, leases, sessions and quotas. */
 
 import type { Metrics, Sample } from '../../../foundation/observability/metrics/registry.ts';
-import type { AlarmType } from '../../../kv/model/maintenance_command.ts';
+import type { AlarmType } from '../../../kv/model/command.ts';
 import type { NodeParts } from '../../../node/node_parts.ts';
 import type { TlsCredentials } from '../../../security/tls/tls_credentials.ts';
 import type { NodeStatus } from '../../../wire/messages/messages.ts';
