@@ -52,9 +52,12 @@ test('thousands of pipelined requests are all answered, in chunks cut anywhere',
     for (let at = 0, step = 1; at < all.length; at += step, step = (step * 7) % 4093) {
       client.socket.write(all.subarray(at, at + step));
     }
-    await client.until(() => client.frames.length === 3000);
-    assert.is(new Set(client.frames.map(({ requestId }) => requestId)).size, 3000);
-    assert.ok(client.frames.every(({ opcode }) => opcode === OPCODE.RESULT));
+    // While much input is unread, the node also pings.
+    const answers = () => client.frames.filter(({ opcode }) => opcode !== OPCODE.PING);
+    await client.until(() => answers().length >= 3000);
+    assert.is(new Set(answers().map(({ requestId }) => requestId)).size, answers().length);
+    assert.is(answers().length, 3000);
+    assert.ok(answers().every(({ opcode }) => opcode === OPCODE.RESULT));
   }));
 
 test('requests past the bound wait in the socket and are begun when others end', () =>
