@@ -22,6 +22,7 @@ const DOCUMENT_ROUTE: Route = route({
   method: 'GET',
   path: '/v1/openapi.json',
   summary: 'Describes these routes.',
+  isOpen: true,
   responses: [{ status: 200, description: 'An OpenAPI document', content: { [JSON_TYPE]: undefined } }],
   async handle({ answer }) {
     document ??= JSON.stringify(openApiDocument(ROUTES));

@@ -6,8 +6,7 @@ import type { CallOptions } from '../../service/service.ts';
 import type { HttpHead, HttpRequest, HttpResponse } from '../http/exchange.ts';
 import { requireLogin } from '../request_budget.ts';
 import { problemOf } from './routing/problem.ts';
-import type { Route, RouteDependencies } from './routing/route.ts';
-import { writeIdFromHeader } from './routing/route.ts';
+import { type Route, type RouteDependencies, writeIdFromHeader } from './routing/route.ts';
 import { callOptionsOf } from './sign_in.ts';
 
 const INPUT_STATUSES = [400, 413];
@@ -40,8 +39,8 @@ export async function runRoute(
     const id = writeIdFromHeader(request, route.isKeyed === true, door.limits);
     await route.run({ door, path, request, answer: response, options, id });
   } catch (error) {
-    // Some reads are open to all. Every other route tells a caller without a login nothing but that.
-    const needsLogin = route.method !== 'GET' && route.method !== 'HEAD' && !route.authenticates;
+    // A caller who lacks the login that a route needs learns nothing but that.
+    const needsLogin = !route.isOpen && !route.authenticates;
     if (needsLogin && INPUT_STATUSES.includes(problemOf(error).status))
       await requireLogin(door.service, options);
     throw error;

@@ -1,5 +1,7 @@
-/** Tests that a REST write needs the same permissions as in the other protocols. */
+/** Tests that a REST request needs the same permissions as in the other protocols. */
+
 import * as assert from 'uvu/assert';
+import { ROUTES } from '../../../src/api/rest/routes.ts';
 import { test } from '../../suite.ts';
 import { startTestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
@@ -32,6 +34,28 @@ test('needs only write permission for a write without a condition', async () => 
       assert.is((await send('DELETE', 'kv/w/a', 403, { 'if-match': tags })).code, 'PERMISSION_DENIED');
     await send('DELETE', 'kv?key=w/a', 200);
     await send('DELETE', 'kv/other', 403);
+  } finally {
+    await store.close();
+    await one.stop();
+  }
+});
+
+test('reports bad input to a caller without a login only when the route is open', async () => {
+  const one = await startTestServer();
+  const store = one.embedded();
+  try {
+    await store.auth.addUser('root', 'pw');
+    await store.auth.grantRole('root', 'root');
+    await store.auth.enable();
+    const reads = ROUTES.filter(({ method }) => method === 'GET');
+    assert.ok(reads.some(({ isOpen }) => isOpen) && reads.some(({ isOpen }) => !isOpen));
+    const rest = new RestClient(one.tcp);
+    for (const { path, isOpen } of reads) {
+      const url = path.replace('/v1/', '').replace(/\{\w+\}/, '1');
+      // The service decides on a valid request, so this compares the declaration with the rights.
+      await rest.json(url, {}, isOpen ? 200 : 401);
+      await rest.json(`${url}?strict=maybe`, {}, isOpen ? 400 : 401);
+    }
   } finally {
     await store.close();
     await one.stop();

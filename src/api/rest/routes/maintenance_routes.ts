@@ -35,6 +35,7 @@ export const STATUS_ROUTE: Route = jsonRoute({
   method: 'GET',
   path: '/v1/status',
   summary: 'Shows what the node knows of itself and of its cluster.',
+  isOpen: true,
   answer: Status,
   handle: ({ door, options }) => door.service.status(options),
 });

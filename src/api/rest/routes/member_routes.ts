@@ -41,6 +41,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     method: 'GET',
     path: MEMBERS,
     summary: 'Lists the members of the cluster.',
+    isOpen: true,
     answer: Members,
     handle: ({ door, options }) => door.service.members(options),
   }),

@@ -82,6 +82,8 @@ interface Description {
   readonly isKeyed?: boolean;
   /** The route authenticates the client itself. */
   readonly authenticates?: boolean;
+  /** The route serves callers without a login, and so tells them what is wrong with their request. */
+  readonly isOpen?: boolean;
 }
 
 interface Definition<Path, Query, Headers, Body> extends Description {
