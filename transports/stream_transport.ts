@@ -44,11 +44,7 @@ export class StreamTransport implements Transport {
   #events: TransportEvents | undefined;
   #listening = false;
   #closing: Promise<void> | undefined;
-  #framesSent = 0;
-  #framesReceived = 0;
-  #framesDropped = 0;
-  #bytesSent = 0;
-  #bytesReceived = 0;
+  readonly #counts = { framesSent: 0, framesReceived: 0, framesDropped: 0, bytesSent: 0, bytesReceived: 0 };
 
   /** @throws KvError CONFIG_INVALID */
   constructor(options: StreamTransportOptions) {
@@ -123,18 +119,18 @@ export class StreamTransport implements Transport {
     for (let i = 0; i < parts.length; i++) length += parts[i]!.length;
     const peer = this.#outgoing.get(to);
     if (length > this.#settings.maxFrameBytes) {
-      this.#framesDropped++;
+      this.#counts.framesDropped++;
       if (peer !== undefined) peer.traffic.failures++;
       this.#settings.onEvent({ type: 'frameTooLarge', peer: to, sizeBytes: length });
       return false;
     }
     if (peer?.send(parts) !== true) {
-      this.#framesDropped++;
+      this.#counts.framesDropped++;
       if (peer !== undefined) peer.traffic.failures++;
       return false;
     }
-    this.#framesSent++;
-    this.#bytesSent += length;
+    this.#counts.framesSent++;
+    this.#counts.bytesSent += length;
     peer.traffic.sentBytes += length;
     return true;
   }
@@ -150,16 +146,7 @@ export class StreamTransport implements Transport {
       queuedBytes += peer.queuedBytes;
       if (peer.connected) connectedPeers++;
     }
-    return {
-      framesSent: this.#framesSent,
-      framesReceived: this.#framesReceived,
-      framesDropped: this.#framesDropped,
-      bytesSent: this.#bytesSent,
-      bytesReceived: this.#bytesReceived,
-      queuedBytes,
-      connections: this.#openConnections.size,
-      connectedPeers,
-    };
+    return { ...this.#counts, queuedBytes, connections: this.#openConnections.size, connectedPeers };
   }
 
   *traffic(): Generator<PeerTrafficStats> {
@@ -216,8 +203,8 @@ export class StreamTransport implements Transport {
       data: (payload) => {
         earlier?.close(REPLACED);
         earlier = undefined;
-        this.#framesReceived++;
-        this.#bytesReceived += payload.length;
+        this.#counts.framesReceived++;
+        this.#counts.bytesReceived += payload.length;
         const peer = this.#outgoing.get(from);
         if (peer !== undefined) peer.traffic.receivedBytes += payload.length;
         this.#events?.frame({ from, payload });

@@ -121,7 +121,7 @@ export type ClientLimit =
   /** A failed handshake, or a plaintext connection where TLS is required. */
   | 'tls';
 
-type LogRejection = (message: string, details?: Readonly<Record<string, unknown>>) => void;
+export type LogRejection = (message: string, details?: Readonly<Record<string, unknown>>) => void;
 
 /**
  * Counts and logs clients rejected by a limit, so that operators can explain why a legitimate client failed.

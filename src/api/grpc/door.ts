@@ -10,14 +10,13 @@
  *   leaves no socket open.
  */
 
-import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
-import type { ByteStream, Listen, StreamListener } from '../../foundation/streams/byte_stream.ts';
+import type { TimerHandle } from '../../foundation/ports.ts';
+import type { ByteStream, StreamListener } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
+import { TurnShare } from '../../foundation/turn_share.ts';
 import { callerOf } from '../../service/caller.ts';
-import type { Service } from '../../service/service.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
-import { ConnectionCounts, RejectionLog } from '../connection_limits.ts';
+import { DoorLimits, type DoorOptions } from '../doors.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
 import { beginExchange } from '../http/http2.ts';
 import { withOriginGuard } from '../http/web_guard.ts';
@@ -25,9 +24,7 @@ import { Http2Connection, type Http2Limits } from '../http2/connection.ts';
 import { findHeader } from '../http2/request_head.ts';
 import type { NodeLifecycle } from '../probes/node_lifecycle.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
-import { RequestBudget } from '../request_budget.ts';
 import { RequestIds } from '../request_contexts.ts';
-import { ResponseBudget } from '../response_budget.ts';
 import { gateway } from './gateway.ts';
 import { beginCall, isGrpc, RunningCalls } from './grpc_call.ts';
 import { GrpcCounts } from './grpc_counts.ts';
@@ -35,11 +32,7 @@ import type { CallContext } from './method.ts';
 import { admitCaller } from './services/etcd_context.ts';
 import { etcdMethods } from './services/methods.ts';
 
-/** A connection that sends nothing for this long is closed. */
-const HANDSHAKE_TIMEOUT_MS = 5_000;
 const REQUEST_TIMEOUT_MS = 60_000;
-const MAX_SWEEP_MS = 1_000;
-const CLOSE_TIMEOUT_MS = 5_000;
 /** Allowance for a message's fields other than keys and values. */
 const MESSAGE_OVERHEAD_BYTES = 512 * 1024;
 /** Extra bytes that one compare plus one operation per branch take in protobuf, relative to a command. */
@@ -51,11 +44,7 @@ const OPERATION_OVERHEAD_BYTES = 32;
 const STREAMS_PER_REQUEST = 16;
 const HTTP2_PREFIX = Buffer.from('PRI ', 'latin1');
 
-export interface EtcdDoorOptions {
-  readonly service: Service;
-  readonly config: DoorConfig;
-  readonly limits: Limits;
-  readonly ports: Ports;
+export interface EtcdDoorOptions extends DoorOptions {
   /** Creates the HTTP/1.1 server. Without it, the door serves only HTTP/2. */
   readonly http1?: ((options: Http1Options) => Http1) | undefined;
   /** Middleware that adds HTTP routes beyond etcd's. It passes unmatched requests to `others`. */
@@ -66,31 +55,15 @@ export interface EtcdDoorOptions {
   readonly life?: NodeLifecycle | undefined;
   /** Refuses unknown fields of JSON requests instead of warning of them. */
   readonly strict?: boolean | undefined;
-  /** Default: listen on TCP. */
-  readonly listen?: Listen | undefined;
-  readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
-  /** The response memory budget shared with other doors. Default: a separate one for this door. */
-  readonly answers?: ResponseBudget | undefined;
-  /** The request memory budget shared with other doors. Default: a separate one for this door. */
-  readonly requests?: RequestBudget | undefined;
-  /** Per-address connection counts shared with other doors. Default: separate counts for this door. */
-  readonly addresses?: ConnectionCounts | undefined;
-  /** Logs clients rejected by a limit; shared with other doors. Default: a separate one for this door. */
-  readonly bounds?: RejectionLog | undefined;
-  readonly handshakeTimeoutMs?: number | undefined;
-  readonly closeTimeoutMs?: number | undefined;
 }
 
 export class EtcdDoor {
   /** Call and byte counters for metrics. */
   readonly counts: GrpcCounts;
   readonly #options: EtcdDoorOptions;
-  readonly #budget: RequestBudget;
+  readonly #limits: DoorLimits;
   readonly #http2Limits: Http2Limits;
   readonly #maxMessageBytes: number;
-  readonly #addresses: ConnectionCounts;
-  readonly #responseBudget: ResponseBudget;
-  readonly #rejections: RejectionLog;
   readonly #ids: RequestIds;
   readonly #http1: Http1 | undefined;
   readonly #handler: ReturnType<typeof gateway>;
@@ -106,23 +79,19 @@ export class EtcdDoor {
   #onEmpty: (() => void) | undefined;
 
   constructor(options: EtcdDoorOptions) {
-    const { service, config, limits, ports, handshakeTimeoutMs = HANDSHAKE_TIMEOUT_MS } = options;
+    const { service, config, limits, ports } = options;
     this.#options = options;
-    this.#addresses = options.addresses ?? new ConnectionCounts(config.maxConnectionsPerAddress);
-    this.#responseBudget =
-      options.answers ?? new ResponseBudget({ ...options, limitBytes: config.maxQueuedBytes });
-    this.#rejections = options.bounds ?? new RejectionLog(ports, options.log);
     const methods = etcdMethods({ service, limits }, ports);
     this.counts = new GrpcCounts(methods, ports.clock);
     this.#ids = new RequestIds(ports.random);
     this.#maxMessageBytes =
       limits.maxCommandBytes + MESSAGE_OVERHEAD_BYTES + limits.maxTxnOperations * OPERATION_OVERHEAD_BYTES;
-    this.#budget = options.requests ?? new RequestBudget(8 * this.#maxMessageBytes);
+    this.#limits = new DoorLimits(options, this.#maxMessageBytes);
     this.#http2Limits = {
       maxStreams: STREAMS_PER_REQUEST * config.maxRequestsPerConnection,
       maxQueuedBytes: config.maxQueuedBytesPerConnection,
       idleTimeoutMs: config.idleTimeoutMs,
-      handshakeTimeoutMs,
+      handshakeTimeoutMs: this.#limits.handshakeTimeoutMs,
       requestTimeoutMs: REQUEST_TIMEOUT_MS,
     };
     const httpHandler = gateway({
@@ -144,13 +113,12 @@ export class EtcdDoor {
     this.#http1 = options.http1?.({
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
-      budget: this.#budget,
+      budget: this.#limits.requests,
       ports,
-      responseBudget: this.#responseBudget,
+      responseBudget: this.#limits.answers,
       ids: this.#ids,
     });
-    const sweepMs = Math.min(MAX_SWEEP_MS, config.idleTimeoutMs / 4, handshakeTimeoutMs / 2);
-    this.#sweeper = ports.timers.every(Math.max(1, sweepMs), () => this.#sweep());
+    this.#sweeper = this.#limits.sweep(() => this.#sweep());
   }
 
   /** The HTTP handler, for requests that arrive through another listener. */
@@ -179,16 +147,7 @@ export class EtcdDoor {
 
   /** Accepts a connection from which nothing has been read yet. */
   accept(stream: ByteStream): void {
-    const { maxConnections } = this.#options.config;
-    let refusal: string | undefined;
-    if (this.connections >= maxConnections) {
-      refusal = `all ${maxConnections} connections are in use`;
-      this.#rejections.record('connections', refusal, stream.remoteAddress);
-    } else if (this.#closing === undefined && this.#addresses.tryAcquire(stream) === undefined) {
-      refusal = this.#addresses.limitMessage;
-      this.#rejections.record('connections_per_address', refusal, stream.remoteAddress);
-    }
-    if (this.#closing !== undefined || refusal !== undefined) {
+    if (this.#closing !== undefined || this.#limits.admit(stream, this.connections) !== undefined) {
       // Close without a reason: no error format suits every client protocol.
       stream.on('error', () => undefined);
       stream.destroy();
@@ -197,10 +156,7 @@ export class EtcdDoor {
     this.#sockets.add(stream);
     stream.on('error', () => stream.destroy());
     stream.on('close', () => this.#onSocketClosed(stream));
-    const timer = this.#options.ports.timers.after(
-      this.#options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS,
-      () => stream.destroy(),
-    );
+    const timer = this.#options.ports.timers.after(this.#limits.handshakeTimeoutMs, () => stream.destroy());
     stream.on('close', () => timer.cancel());
     peek(stream, HTTP2_PREFIX.length, (head) => {
       timer.cancel();
@@ -226,23 +182,22 @@ export class EtcdDoor {
 
   #acceptHttp2(stream: ByteStream): void {
     const running = new RunningCalls(this.#http2Limits.maxStreams);
-    const answers = this.#responseBudget.connect(stream.remoteAddress, (reason) =>
+    const answers = this.#limits.answers.connect(stream.remoteAddress, (reason) =>
       connection.closeStalled(reason),
     );
     const caller = callerOf('grpc', stream);
-    let turn: Promise<void> = Promise.resolve();
+    const turns = new TurnShare(this.#options.ports, 1);
     const host = {
       caller,
       counts: this.counts,
       maxMessageBytes: this.#maxMessageBytes,
-      budget: this.#budget,
+      budget: this.#limits.requests,
       running,
       maxValues: maxRequestValues(this.#options.limits),
       admit: async (context: CallContext) => {
         await admitCaller(this.#options.service, context);
         // One large message a turn: a single read can bring hundreds that are compressed.
-        turn = turn.then(() => new Promise((resolve) => this.#options.ports.timers.afterIo(resolve)));
-        await turn;
+        await turns.run(() => undefined);
       },
       reachedAt: stream.localAddress,
       room: answers,
@@ -251,7 +206,7 @@ export class EtcdDoor {
     const exchanges = {
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
-      budget: this.#budget,
+      budget: this.#limits.requests,
       ids: this.#ids,
       reachedAt: stream.localAddress,
       remote: stream,
@@ -265,7 +220,7 @@ export class EtcdDoor {
         isGrpc(findHeader(head.fields, 'content-type'))
           ? beginCall(host, one, head)
           : beginExchange(exchanges, one, head, end),
-      onLimitHit: (bound) => this.#rejections.record('streams', bound, stream.remoteAddress),
+      onLimitHit: (bound) => this.#limits.bounds.record('streams', bound, stream.remoteAddress),
       onError: (error) => this.#logError(error),
       closed: (gone) => {
         this.#http2.delete(gone);
@@ -282,7 +237,6 @@ export class EtcdDoor {
   }
 
   async #shutDown(): Promise<void> {
-    const { ports, closeTimeoutMs = CLOSE_TIMEOUT_MS } = this.#options;
     const stopped = Promise.all(this.#listeners.map((listener) => listener.close()));
     const empty = new Promise<void>((resolve) => {
       this.#onEmpty = resolve;
@@ -290,7 +244,7 @@ export class EtcdDoor {
     this.#http1?.goAway();
     for (const connection of [...this.#http2]) connection.goAway();
     this.#checkEmpty();
-    const bound = ports.timers.after(closeTimeoutMs, () => {
+    const bound = this.#options.ports.timers.after(this.#limits.closeTimeoutMs, () => {
       this.#http1?.destroy();
       for (const stream of this.#sockets) stream.destroy();
       for (const connection of [...this.#http2]) connection.destroy('the node is closing');

@@ -2,11 +2,13 @@
  * Transport-independent definitions of gRPC services. The same methods serve gRPC (grpc_call.ts) and the JSON
  * gateway (gateway.ts).
  */
+
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { ResponseMemory } from '../../service/service.ts';
+import { BackpressureGate } from '../backpressure_gate.ts';
 import type { LargeResponse } from './large_response.ts';
 import {
   type AnyMessageType,
@@ -127,6 +129,43 @@ export function streaming<Request extends object, Response extends object>(
         onClose: () => handler.onClose(),
         onDrain: () => handler.onDrain(),
       };
+    },
+  };
+}
+
+/**
+ * Answers a call's one request with all that `responses` yields, at the client's pace. When the call ends,
+ * `signal` aborts, and the iteration is left at its next response.
+ *
+ * Invariant: a response is sent in the turn in which it is yielded, because it may hold views.
+ */
+export function sendAll<Request, Response>(
+  call: StreamCall<Response>,
+  responses: (request: Request, signal: AbortSignal) => AsyncIterable<Response>,
+  onClose?: () => void,
+): StreamHandler<Request> {
+  const stop = new AbortController();
+  const { signal } = stop;
+  const gate = new BackpressureGate();
+  const run = async (request: Request): Promise<void> => {
+    for await (const response of responses(request, signal)) {
+      if (signal.aborted) return;
+      call.send(response);
+      await gate.until(() => signal.aborted || call.hasRoom);
+    }
+  };
+  return {
+    message: (request) =>
+      void run(request).then(
+        () => call.end(),
+        (error: unknown) => call.end(error),
+      ),
+    onHalfClose: () => undefined,
+    onDrain: () => gate.open(),
+    onClose() {
+      onClose?.();
+      stop.abort();
+      gate.open();
     },
   };
 }

@@ -5,7 +5,7 @@
 
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { MAX_FIELD_BYTES, MAX_HEAD_BYTES } from '../http2/request_head.ts';
-import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES } from '../request_budget.ts';
+import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
 import type { HttpHeaders, IncomingRequest } from './exchange.ts';
 
 export const PROBLEM_TYPE = 'application/problem+json';
@@ -28,7 +28,7 @@ export const PIPELINE_FULL = problem(
   true,
 );
 
-const TOO_MANY_UPLOADS = problem(429, 'too many bytes of incomplete requests; try again', 'OVERLOADED', true);
+const TOO_MANY_UPLOADS = problem(429, tooManyUploads().message, 'OVERLOADED', true);
 
 export interface BodyLimits {
   readonly maxBodyBytes: number;

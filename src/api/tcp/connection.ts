@@ -572,14 +572,15 @@ class LargeFrames {
   onIncomplete(): void {
     const { unreadBytes } = this.#frames;
     if (unreadBytes <= SMALL_REQUEST_BYTES || this.#current?.refusal !== undefined) return;
-    if (this.#admit(unreadBytes).refusal !== undefined) this.#frames.dropPayload();
+    if (this.#admit(unreadBytes, this.#current === undefined).refusal !== undefined)
+      this.#frames.dropPayload();
   }
 
   /** Call it when a frame is complete. Returns undefined for a small one. The caller releases a large one. */
   onComplete(): LargeFrame | undefined {
     const { sizeBytes } = this.#frames;
     if (sizeBytes <= SMALL_REQUEST_BYTES && this.#current === undefined) return undefined;
-    const frame = this.#current?.refusal === undefined ? this.#admit(sizeBytes) : this.#current;
+    const frame = this.#current?.refusal === undefined ? this.#admit(sizeBytes, true) : this.#current;
     this.#current = undefined;
     return frame;
   }
@@ -588,14 +589,17 @@ class LargeFrames {
     this.#current?.reservation.release();
   }
 
-  #admit(sizeBytes: number): LargeFrame {
+  /** The login is checked when a frame turns out large and when it is complete, not for each chunk. */
+  #admit(sizeBytes: number, checksLogin: boolean): LargeFrame {
     this.#current ??= { reservation: new Reservation(this.#budget), refusal: undefined };
     const frame = this.#current;
-    const { identity, caller, request } = this.#source;
-    frame.refusal = requireLogin(this.#service, { identity, caller, request })?.then(
-      () => new KvError('AUTH_STALE', 'rights were still enforced when the request arrived; try again'),
-      (error: unknown) => error,
-    );
+    if (checksLogin) {
+      const { identity, caller, request } = this.#source;
+      frame.refusal = requireLogin(this.#service, { identity, caller, request })?.then(
+        () => new KvError('AUTH_STALE', 'rights were still enforced when the request arrived; try again'),
+        (error: unknown) => error,
+      );
+    }
     if (frame.refusal === undefined && !frame.reservation.resize(sizeBytes))
       frame.refusal = Promise.resolve(tooManyUploads());
     if (frame.refusal !== undefined) frame.reservation.release();

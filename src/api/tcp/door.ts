@@ -5,59 +5,31 @@
  * Invariants:
  * - A connection over the total or per-address limit gets an ERROR and is closed without its input being
  *   parsed.
- * - A single timer checks all connections and announces membership changes within MAX_SWEEP_MS.
+ * - A single timer checks all connections and announces membership changes within a second.
  * - `close` stops accepting, sends GOAWAY, waits a bounded time for running requests, and leaves no socket
  *   open.
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
-import type { ByteStream, Listen, StreamListener } from '../../foundation/streams/byte_stream.ts';
+import type { TimerHandle } from '../../foundation/ports.ts';
+import type { ByteStream, StreamListener } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp } from '../../foundation/streams/net_streams.ts';
 import type { DoorName } from '../../service/caller.ts';
-import type { Service } from '../../service/service.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { encodeError } from '../../wire/error_codec.ts';
-import { type ClientLimit, ConnectionCounts, RejectionLog } from '../connection_limits.ts';
+import { DoorLimits, type DoorOptions } from '../doors.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
-import { RequestBudget } from '../request_budget.ts';
-import { ResponseBudget } from '../response_budget.ts';
 import { type ConnectionContext, DoorConnection } from './connection.ts';
 
-/** A connection that sends no HELLO within this time is closed. */
-const HANDSHAKE_TIMEOUT_MS = 5_000;
-const MAX_SWEEP_MS = 1_000;
-/** How long close() lets running requests finish. */
-const CLOSE_TIMEOUT_MS = 5_000;
 /** Time that a rejected client has to read the error. */
 const REFUSED_TIMEOUT_MS = 1_000;
 
-export interface TcpDoorOptions {
-  readonly service: Service;
-  readonly config: DoorConfig;
-  readonly limits: Limits;
-  readonly ports: Ports;
-  /** Default: listen on TCP. */
-  readonly listen?: Listen | undefined;
-  readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
-  /** Per-address connection counts shared with other doors. Default: separate counts for this door. */
-  readonly addresses?: ConnectionCounts | undefined;
+export interface TcpDoorOptions extends DoorOptions {
   /** The door name that calls are attributed to. Default: kvorum. */
   readonly door?: DoorName | undefined;
-  /** Logs clients rejected by a limit; shared with other doors. Default: a separate one for this door. */
-  readonly bounds?: RejectionLog | undefined;
-  /** The response memory budget shared with other doors. Default: a separate one for this door. */
-  readonly answers?: ResponseBudget | undefined;
-  /** The request memory budget shared with other doors. Default: a separate one for this door. */
-  readonly requests?: RequestBudget | undefined;
   /** Advertises that clients may send a trace context with their requests. */
   readonly traces?: boolean | undefined;
-  /** Timeout for a client's HELLO. */
-  readonly handshakeTimeoutMs?: number | undefined;
-  /** How long close() waits for running requests. */
-  readonly closeTimeoutMs?: number | undefined;
 }
 
 export interface TcpDoor {
@@ -83,8 +55,7 @@ class Door implements TcpDoor {
   address = '';
   private readonly options: TcpDoorOptions;
   private readonly context: ConnectionContext;
-  private readonly addresses: ConnectionCounts;
-  private readonly bounds: RejectionLog;
+  private readonly limits: DoorLimits;
   private listener: StreamListener | undefined;
   private readonly open = new Set<DoorConnection>();
   private readonly refused = new Set<ByteStream>();
@@ -97,18 +68,16 @@ class Door implements TcpDoor {
 
   constructor(options: TcpDoorOptions) {
     this.options = options;
-    this.addresses = options.addresses ?? new ConnectionCounts(options.config.maxConnectionsPerAddress);
-    this.bounds = options.bounds ?? new RejectionLog(options.ports, options.log);
+    this.limits = new DoorLimits(options, options.config.maxFrameBytes);
     this.context = {
       service: options.service,
       config: options.config,
       limits: options.limits,
       ports: options.ports,
-      answers:
-        options.answers ?? new ResponseBudget({ ...options, limitBytes: options.config.maxQueuedBytes }),
-      requests: options.requests ?? new RequestBudget(8 * options.config.maxFrameBytes),
+      answers: this.limits.answers,
+      requests: this.limits.requests,
       door: options.door ?? 'kvorum',
-      handshakeTimeoutMs: options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS,
+      handshakeTimeoutMs: this.limits.handshakeTimeoutMs,
       traces: options.traces,
       closed: (connection, reason) => this.closed(connection, reason),
     };
@@ -119,15 +88,13 @@ class Door implements TcpDoor {
   }
 
   async listen(): Promise<void> {
-    const { config, ports, log, listen = listenTcp } = this.options;
+    const { config, log, listen = listenTcp } = this.options;
     this.listener = await listen(config.clientListen, {
       accept: (stream) => this.accept(stream),
       failed: (error) => log?.('client listener failed', { error }),
     });
     this.address = this.listener.address;
-    const { handshakeTimeoutMs } = this.context;
-    const sweepMs = Math.min(MAX_SWEEP_MS, config.idleTimeoutMs / 4, handshakeTimeoutMs / 2);
-    this.sweeper = ports.timers.every(Math.max(1, sweepMs), () => this.sweep());
+    this.sweeper = this.limits.sweep(() => this.sweep());
   }
 
   recheckCertificates(): void {
@@ -147,7 +114,7 @@ class Door implements TcpDoor {
     for (const connection of this.open) connection.goAway();
     for (const socket of this.refused) socket.destroy();
     if (this.open.size === 0) this.onEmpty?.();
-    const timeout = this.options.ports.timers.after(this.options.closeTimeoutMs ?? CLOSE_TIMEOUT_MS, () => {
+    const timeout = this.options.ports.timers.after(this.limits.closeTimeoutMs, () => {
       for (const connection of this.open) connection.destroy('the node is closing');
     });
     await empty;
@@ -161,20 +128,12 @@ class Door implements TcpDoor {
       socket.destroy();
       return;
     }
-    const { maxConnections } = this.options.config;
-    if (this.open.size >= maxConnections) {
-      this.refuse(socket, 'connections', `all ${maxConnections} connections are in use`);
-      return;
-    }
-    if (this.addresses.tryAcquire(socket) === undefined) {
-      this.refuse(socket, 'connections_per_address', this.addresses.limitMessage);
-      return;
-    }
-    this.open.add(new DoorConnection(socket, this.context));
+    const refusal = this.limits.admit(socket, this.open.size);
+    if (refusal === undefined) this.open.add(new DoorConnection(socket, this.context));
+    else this.refuse(socket, refusal);
   }
 
-  private refuse(socket: ByteStream, limit: ClientLimit, message: string): void {
-    this.bounds.record(limit, message, socket.remoteAddress);
+  private refuse(socket: ByteStream, message: string): void {
     if (this.refused.size >= this.options.config.maxConnections) {
       socket.destroy();
       return;

@@ -10,7 +10,7 @@ import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { RequestContext } from '../../service/request_context.ts';
-import type { CallOptions, LoginResult, ResponseMemory, Service } from '../../service/service.ts';
+import type { CallOptions, ResponseMemory, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   writeMembers,
@@ -95,8 +95,9 @@ export function checkUserEnd(end: Uint8Array | undefined): void {
 }
 
 /** The client of a request, and the limits on its responses. */
-interface ClientContext extends AuthenticatedConnection {
-  readonly caller: Caller | undefined;
+interface ClientContext extends CallSource {
+  /** AUTHENTICATE sets it. */
+  identity: Identity | undefined;
   /** The largest response frame that the client accepts. */
   readonly maxFrameBytes: number;
   readonly answers: ResponseMemory;
@@ -160,112 +161,180 @@ export async function handleAdmin(
   service: Service,
   opcode: number,
   reader: ByteReader,
-  connection: ClientContext,
+  client: ClientContext,
   reachedAt?: string,
 ): Promise<(out: ByteWriter) => void> {
-  const memberCall = (isLastField: boolean): CallOptions => ({
-    ...callOptions(reader, isLastField, connection),
-    reachedAt,
-  });
-  if (isAuthOpcode(opcode))
-    return handleAuth(service, opcode, reader, connection, callOptions(reader, false, connection));
-  if (isLeaseOpcode(opcode))
-    return handleLease(service, opcode, reader, callOptions(reader, false, connection));
-  switch (opcode) {
-    case OPCODE.RANGE: {
-      const options = callOptions(reader, false, connection, connection.answers);
-      const request = readRange(reader);
-      checkUserKey(request.key);
-      checkUserEnd(request.end);
-      // Do not read more than fits in the client's largest frame.
-      const frameLimit = Math.max(1, connection.maxFrameBytes - RESPONSE_OVERHEAD_BYTES);
-      const maxBytes = request.maxBytes === 0 ? frameLimit : Math.min(request.maxBytes, frameLimit);
-      const response = await service.range({ ...request, maxBytes }, options);
-      return (out) => writeRangeResponse(out, response);
-    }
-    case OPCODE.ARCHIVE_LOG: {
-      const options = callOptions(reader, false, connection);
-      const request = readLogPageRequest(reader);
-      reader.expectEnd();
-      // `maxBytes` does not count the entries' metadata.
-      const maxBytes = Math.min(request.maxBytes, Math.floor(connection.maxFrameBytes / 4));
-      const page = await service.archiveLog({ ...request, maxBytes }, options);
-      return (out) => writeLogPage(out, page);
-    }
-    case OPCODE.STATUS: {
-      callOptions(reader, true, connection);
-      const status = withEndpoints(service.status(), service, reachedAt);
-      return (out) => writeStatus(out, status);
-    }
-    case OPCODE.CLUSTER_STATUS: {
-      const statuses = await service.clusterStatus(callOptions(reader, true, connection));
-      const reachable = statuses.map((status) => withEndpoints(status, service, reachedAt));
-      return (out) => writeStatuses(out, reachable);
-    }
-    case OPCODE.MEMBERS: {
-      const members = await service.members(memberCall(true));
-      return (out) => {
-        writeMembers(out, members);
-        writeLineage(out, service.lineage());
-      };
-    }
-    case OPCODE.MEMBER_ADD: {
-      const options = memberCall(false);
-      const peerAddress = reader.string();
-      const clientAddress = reader.string();
-      reader.expectEnd();
-      const added = await service.memberAdd({ peerAddress, clientAddress }, options);
-      return (out) => {
-        out.varint(added.id);
-        writeMembers(out, { clusterId: added.clusterId, leader: 0, members: added.members });
-      };
-    }
-    case OPCODE.MEMBER_PROMOTE:
-    case OPCODE.MEMBER_REMOVE: {
-      const options = memberCall(false);
-      const id = reader.varint();
-      reader.expectEnd();
-      const members = await (opcode === OPCODE.MEMBER_PROMOTE
-        ? service.memberPromote(id, options)
-        : service.memberRemove(id, options));
-      return (out) => writeMembers(out, members);
-    }
-    case OPCODE.MEMBER_UPDATE: {
-      const options = memberCall(false);
-      const id = reader.varint();
-      const [peerAddress, clientAddress] = [reader.string(), reader.string()];
-      reader.expectEnd();
-      const addresses = {
-        peerAddress: peerAddress === '' ? undefined : peerAddress,
-        clientAddress: clientAddress === '' ? undefined : clientAddress,
-      };
-      const members = await service.memberUpdate(id, addresses, options);
-      return (out) => writeMembers(out, members);
-    }
-    case OPCODE.MOVE_LEADER: {
-      const options = callOptions(reader, false, connection);
-      const to = reader.varint();
-      reader.expectEnd();
-      const leader = await service.moveLeader(to, options);
-      return (out) => out.varint(leader);
-    }
-    case OPCODE.UPGRADE: {
-      const options = callOptions(reader, false, connection);
-      const finishes = reader.bool();
-      reader.expectEnd();
-      const status = await (finishes ? service.upgrade.finish(options) : service.upgrade.status(options));
-      return (out) => writeUpgradeStatus(out, status);
-    }
-    default: {
-      const isMaintenance = opcode >= OPCODE.COMPACT && opcode <= OPCODE.QUOTA;
-      const response = isMaintenance
-        ? await handleMaintenance(service, opcode, reader, callOptions(reader, false, connection))
-        : undefined;
-      if (response !== undefined) return response;
-      throw new KvError('UNSUPPORTED', `unknown opcode 0x${opcode.toString(16).padStart(2, '0')}`);
-    }
-  }
+  const handler = HANDLERS[opcode];
+  if (handler === undefined)
+    throw new KvError('UNSUPPORTED', `unknown opcode 0x${opcode.toString(16).padStart(2, '0')}`);
+  return handler(reader, service, { ...callOptionsOf(reader.varint(), client), reachedAt }, client);
 }
+
+/** Handles a request whose timeout, the first field, has been read. */
+type Handler = (
+  reader: ByteReader,
+  service: Service,
+  call: CallOptions,
+  client: ClientContext,
+) => Promise<(out: ByteWriter) => void>;
+
+/** The service is called only if `read` has consumed the whole payload. */
+function unary<Request, Response>(
+  read: (reader: ByteReader) => Request,
+  run: (
+    service: Service,
+    call: CallOptions,
+    request: Request,
+    client: ClientContext,
+  ) => MaybePromise<Response>,
+  write: (out: ByteWriter, response: Response, service: Service) => void,
+): Handler {
+  return async (reader, service, call, client) => {
+    const request = read(reader);
+    reader.expectEnd();
+    const response = await run(service, call, request, client);
+    return (out) => write(out, response, service);
+  };
+}
+
+const nothing = (): void => undefined;
+const readName = (reader: ByteReader): string => reader.string();
+const readNumber = (reader: ByteReader): number => reader.varint();
+const writeNumber = (out: ByteWriter, number: number): void => void out.varint(number);
+
+const HANDLERS: Readonly<Record<number, Handler>> = {
+  [OPCODE.RANGE]: async (reader, service, call, { maxFrameBytes, answers }) => {
+    const request = readRange(reader);
+    checkUserKey(request.key);
+    checkUserEnd(request.end);
+    // Do not read more than fits in the client's largest frame.
+    const frameLimit = Math.max(1, maxFrameBytes - RESPONSE_OVERHEAD_BYTES);
+    const maxBytes = request.maxBytes === 0 ? frameLimit : Math.min(request.maxBytes, frameLimit);
+    const response = await service.range({ ...request, maxBytes }, { ...call, room: answers });
+    return (out) => writeRangeResponse(out, response);
+  },
+  [OPCODE.ARCHIVE_LOG]: unary(
+    readLogPageRequest,
+    (service, call, request, { maxFrameBytes }) => {
+      // `maxBytes` does not count the entries' metadata.
+      const maxBytes = Math.min(request.maxBytes, Math.floor(maxFrameBytes / 4));
+      return service.archiveLog({ ...request, maxBytes }, call);
+    },
+    writeLogPage,
+  ),
+
+  [OPCODE.STATUS]: unary(
+    nothing,
+    (service, call) => withEndpoints(service.status(), service, call.reachedAt),
+    writeStatus,
+  ),
+  [OPCODE.CLUSTER_STATUS]: unary(
+    nothing,
+    async (service, call) =>
+      (await service.clusterStatus(call)).map((status) => withEndpoints(status, service, call.reachedAt)),
+    writeStatuses,
+  ),
+  [OPCODE.MEMBERS]: unary(
+    nothing,
+    (service, call) => service.members(call),
+    (out, members, service) => {
+      writeMembers(out, members);
+      writeLineage(out, service.lineage());
+    },
+  ),
+  [OPCODE.MEMBER_ADD]: unary(
+    (reader) => ({ peerAddress: reader.string(), clientAddress: reader.string() }),
+    (service, call, addresses) => service.memberAdd(addresses, call),
+    (out, { id, clusterId, members }) => writeMembers(out.varint(id), { clusterId, leader: 0, members }),
+  ),
+  [OPCODE.MEMBER_PROMOTE]: unary(
+    readNumber,
+    (service, call, id) => service.memberPromote(id, call),
+    writeMembers,
+  ),
+  [OPCODE.MEMBER_REMOVE]: unary(
+    readNumber,
+    (service, call, id) => service.memberRemove(id, call),
+    writeMembers,
+  ),
+  [OPCODE.MEMBER_UPDATE]: unary(
+    // An empty address stays as it is.
+    (reader) => ({
+      id: reader.varint(),
+      peerAddress: reader.string() || undefined,
+      clientAddress: reader.string() || undefined,
+    }),
+    (service, call, { id, ...addresses }) => service.memberUpdate(id, addresses, call),
+    writeMembers,
+  ),
+  [OPCODE.MOVE_LEADER]: unary(readNumber, (service, call, to) => service.moveLeader(to, call), writeNumber),
+  [OPCODE.UPGRADE]: unary(
+    (reader) => reader.bool(),
+    ({ upgrade }, call, finishes) => (finishes ? upgrade.finish(call) : upgrade.status(call)),
+    writeUpgradeStatus,
+  ),
+
+  // Leases are granted and revoked by WRITE.
+  [OPCODE.LEASE_KEEP_ALIVE]: unary(
+    readLease,
+    ({ leases }, call, lease) => leases.keepAlive(lease, call),
+    writeKeepAliveResponse,
+  ),
+  [OPCODE.LEASE_TIME_TO_LIVE]: unary(
+    (reader) => ({ lease: readLease(reader), withKeys: reader.bool() }),
+    ({ leases }, call, { lease, withKeys }) => leases.timeToLive(lease, withKeys, call),
+    writeTimeToLive,
+  ),
+  [OPCODE.LEASES]: unary(nothing, ({ leases }, call) => leases.list(call), writeLeases),
+
+  [OPCODE.AUTHENTICATE]: unary(
+    readCredentials,
+    async ({ auth }, call, credentials, client) => {
+      const login = await ('token' in credentials
+        ? auth.renew(credentials.token, call)
+        : auth.authenticate(credentials.user, credentials.password, call));
+      client.identity = login.identity;
+      return login;
+    },
+    (out, { token, identity }) => out.string(token).varint(identity.expiresAtMs),
+  ),
+  [OPCODE.AUTH_CHANGE]: unary(
+    readAuthRequest,
+    ({ auth }, call, request) => auth.change(request, call),
+    nothing,
+  ),
+  [OPCODE.AUTH_STATUS]: unary(nothing, ({ auth }, call) => auth.status(call), writeAuthStatus),
+  [OPCODE.USER_GET]: unary(readName, ({ auth }, call, name) => auth.user(name, call), writeUser),
+  [OPCODE.USER_LIST]: unary(nothing, ({ auth }, call) => auth.users(call), writeNames),
+  [OPCODE.ROLE_GET]: unary(readName, ({ auth }, call, name) => auth.role(name, call), writeRole),
+  [OPCODE.ROLE_LIST]: unary(nothing, ({ auth }, call) => auth.roles(call), writeNames),
+
+  [OPCODE.COMPACT]: unary(
+    readCompact,
+    (service, call, request) => service.compact(request, call),
+    writeNumber,
+  ),
+  [OPCODE.HASH]: unary(
+    readHashRequest,
+    (service, call, request) => service.hash(request, call),
+    writeKeyHash,
+  ),
+  [OPCODE.CLUSTER_HASH]: unary(nothing, (service, call) => service.clusterHash(call), writeClusterHash),
+  [OPCODE.ALARMS]: unary(nothing, (service, call) => service.alarms(call), writeAlarmsResponse),
+  [OPCODE.ALARM]: unary(
+    // An alarm raised by a client stays active until it is explicitly cleared.
+    (reader) => ({ clears: reader.bool(), alarm: { ...readAlarm(reader), byNode: false } }),
+    (service, call, { clears, alarm }) => service.changeAlarm(clears ? 'clear' : 'raise', alarm, call),
+    writeAlarmsResponse,
+  ),
+  [OPCODE.QUOTAS]: unary(nothing, ({ quotas }, call) => quotas.list(call), writeQuotasResponse),
+  [OPCODE.QUOTA]: unary(
+    readQuotaRequest,
+    ({ quotas }, call, { prefix, limits }) =>
+      limits === undefined ? quotas.remove(prefix, call) : quotas.set(prefix, limits, call),
+    writeNumber,
+  ),
+};
 
 /**
  * Replaces wildcard endpoints in a status with the member's recorded address, or else with the address that
@@ -280,181 +349,4 @@ function withEndpoints(status: NodeStatus, service: Service, reachedAt: string |
     return hasAddress ? recorded : resolveWildcard(endpoint, reachedAt);
   });
   return { ...status, endpoints };
-}
-
-function callOptions(
-  reader: ByteReader,
-  isLastField: boolean,
-  source: CallSource,
-  room?: ResponseMemory,
-): CallOptions {
-  const timeoutMs = reader.varint();
-  if (isLastField) reader.expectEnd();
-  return callOptionsOf(timeoutMs, source, room);
-}
-
-const isAuthOpcode = (opcode: number): boolean => opcode >= OPCODE.AUTHENTICATE && opcode <= OPCODE.ROLE_LIST;
-
-/** The connection state that AUTHENTICATE updates. */
-interface AuthenticatedConnection {
-  identity: Identity | undefined;
-}
-
-/**
- * Handles an auth request and returns a function that writes the response payload. AUTHENTICATE sets the
- * connection's identity, and renews the token if a valid one is sent.
- * @throws KvError PROTOCOL for a malformed payload, or any service error
- */
-async function handleAuth(
-  service: Service,
-  opcode: number,
-  reader: ByteReader,
-  connection: AuthenticatedConnection,
-  options: CallOptions,
-): Promise<(out: ByteWriter) => void> {
-  const { auth } = service;
-  switch (opcode) {
-    case OPCODE.AUTHENTICATE: {
-      const { token, identity } = await authenticate(service, reader, options);
-      connection.identity = identity;
-      return (out) => out.string(token).varint(identity.expiresAtMs);
-    }
-    case OPCODE.AUTH_CHANGE: {
-      const request = readAuthRequest(reader);
-      reader.expectEnd();
-      await auth.change(request, options);
-      return () => undefined;
-    }
-    case OPCODE.AUTH_STATUS: {
-      reader.expectEnd();
-      const status = await auth.status(options);
-      return (out) => writeAuthStatus(out, status);
-    }
-    case OPCODE.USER_GET: {
-      const user = await auth.user(readName(reader), options);
-      return (out) => writeUser(out, user);
-    }
-    case OPCODE.ROLE_GET: {
-      const role = await auth.role(readName(reader), options);
-      return (out) => writeRole(out, role);
-    }
-    default: {
-      reader.expectEnd();
-      const names = await (opcode === OPCODE.USER_LIST ? auth.users(options) : auth.roles(options));
-      return (out) => writeNames(out, names);
-    }
-  }
-}
-
-async function authenticate(
-  { auth }: Service,
-  reader: ByteReader,
-  options: CallOptions,
-): Promise<LoginResult> {
-  const credentials = readCredentials(reader);
-  reader.expectEnd();
-  return 'token' in credentials
-    ? auth.renew(credentials.token, options)
-    : auth.authenticate(credentials.user, credentials.password, options);
-}
-
-function readName(reader: ByteReader): string {
-  const name = reader.string();
-  reader.expectEnd();
-  return name;
-}
-
-const isLeaseOpcode = (opcode: number): boolean =>
-  opcode >= OPCODE.LEASE_KEEP_ALIVE && opcode <= OPCODE.LEASES;
-
-/**
- * Like `handleAdmin`, with `reader` positioned after the timeout field.
- * @throws KvError PROTOCOL for a malformed payload
- */
-async function handleLease(
-  { leases }: Service,
-  opcode: number,
-  reader: ByteReader,
-  call: CallOptions,
-): Promise<(out: ByteWriter) => void> {
-  switch (opcode) {
-    case OPCODE.LEASE_KEEP_ALIVE: {
-      const lease = readLease(reader);
-      reader.expectEnd();
-      const renewed = await leases.keepAlive(lease, call);
-      return (out) => writeKeepAliveResponse(out, renewed);
-    }
-    case OPCODE.LEASE_TIME_TO_LIVE: {
-      const lease = readLease(reader);
-      const withKeys = reader.bool();
-      reader.expectEnd();
-      const found = await leases.timeToLive(lease, withKeys, call);
-      return (out) => writeTimeToLive(out, found);
-    }
-    default: {
-      reader.expectEnd();
-      const found = await leases.list(call);
-      return (out) => writeLeases(out, found);
-    }
-  }
-}
-
-/**
- * Like `handleAdmin`, with `reader` positioned after the timeout field. Returns undefined for other opcodes.
- * @throws KvError PROTOCOL for a malformed payload
- */
-async function handleMaintenance(
-  service: Service,
-  opcode: number,
-  reader: ByteReader,
-  call: CallOptions,
-): Promise<((out: ByteWriter) => void) | undefined> {
-  switch (opcode) {
-    case OPCODE.COMPACT: {
-      const request = readCompact(reader);
-      reader.expectEnd();
-      const revision = await service.compact(request, call);
-      return (out) => out.varint(revision);
-    }
-    case OPCODE.HASH: {
-      const request = readHashRequest(reader);
-      reader.expectEnd();
-      const hash = await service.hash(request, call);
-      return (out) => writeKeyHash(out, hash);
-    }
-    case OPCODE.CLUSTER_HASH: {
-      reader.expectEnd();
-      const hashes = await service.clusterHash(call);
-      return (out) => writeClusterHash(out, hashes);
-    }
-    case OPCODE.ALARMS: {
-      reader.expectEnd();
-      const alarms = await service.alarms(call);
-      return (out) => writeAlarmsResponse(out, alarms);
-    }
-    case OPCODE.ALARM: {
-      const action = reader.bool() ? 'clear' : 'raise';
-      // An alarm raised by a client stays active until it is explicitly cleared.
-      const alarm = { ...readAlarm(reader), byNode: false };
-      reader.expectEnd();
-      const alarms = await service.changeAlarm(action, alarm, call);
-      return (out) => writeAlarmsResponse(out, alarms);
-    }
-    case OPCODE.QUOTAS: {
-      reader.expectEnd();
-      const quotas = await service.quotas.list(call);
-      return (out) => writeQuotasResponse(out, quotas);
-    }
-    case OPCODE.QUOTA: {
-      const { prefix, limits } = readQuotaRequest(reader);
-      reader.expectEnd();
-      const { quotas } = service;
-      const revision = await (limits === undefined
-        ? quotas.remove(prefix, call)
-        : quotas.set(prefix, limits, call));
-      return (out) => out.varint(revision);
-    }
-    default:
-      return undefined;
-  }
 }

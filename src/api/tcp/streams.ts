@@ -2,6 +2,7 @@
  * The streaming requests of the client protocol: scans, watches and snapshots, under credit-based flow
  * control.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
@@ -19,6 +20,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../wire/messages/messages.ts';
+import { BackpressureGate } from '../backpressure_gate.ts';
 import { callOptionsOf, checkUserEnd, checkUserKey } from './requests.ts';
 
 export interface StreamOutput {
@@ -55,20 +57,74 @@ export interface BatchEncoder {
   readonly fill: number;
 }
 
-export interface DoorStream {
-  start(): void;
-  /** Adds flow-control credit granted by the client. */
-  grant(creditBytes: number): void;
-  /** Called when the output buffer has drained. */
-  onDrain(): void;
-  /** Ends the stream with a STREAM_END frame. `error` is undefined if the client cancelled. */
-  end(error: KvError | undefined): void;
-  /** Called when the connection has closed. Releases resources without writing anything. */
-  abandon(): void;
-}
-
 /** Upper bound on a stream's credit, however much the client grants. */
 export const MAX_CREDIT_BYTES = 2 ** 40;
+
+export abstract class DoorStream {
+  protected readonly output: StreamOutput;
+  protected readonly requestId: number;
+  protected ended = false;
+  private credit: number;
+
+  constructor(output: StreamOutput, requestId: number, creditBytes: number) {
+    this.output = output;
+    this.requestId = requestId;
+    this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
+  }
+
+  abstract start(): void;
+
+  /** Called when the output buffer has drained or the credit has grown. */
+  abstract onDrain(): void;
+
+  /** Adds flow-control credit granted by the client. */
+  grant(creditBytes: number): void {
+    this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
+    this.onDrain();
+  }
+
+  /** Ends the stream with its last frame. `error` is undefined if it is complete or the client cancelled. */
+  end(error: KvError | undefined): void {
+    if (this.ended) return;
+    this.abandon();
+    this.writeEnd(error);
+    this.output.streamEnded(this.requestId);
+  }
+
+  /** Releases resources without writing anything, as when the connection has closed. */
+  abandon(): void {
+    this.ended = true;
+  }
+
+  protected writeEnd(error: KvError | undefined): void {
+    if (error !== undefined) this.output.writeError(OPCODE.STREAM_END, this.requestId, error);
+    else endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
+  }
+
+  protected mayContinue(): boolean {
+    return this.credit > 0 && this.output.hasRoom;
+  }
+
+  /**
+   * Writes a frame and charges it to the credit. Returns false if it is too long for the client, or if `write`
+   * threw, which ends the stream.
+   */
+  protected writeFrame(opcode: number, write: (out: ByteWriter) => void): boolean {
+    const { out } = this.output;
+    const start = beginFrame(out, opcode, this.requestId);
+    try {
+      write(out);
+    } catch (error) {
+      // Discard the partial frame, which would corrupt all later frames.
+      out.truncate(start);
+      this.end(asKvError(error));
+      return false;
+    }
+    const sizeBytes = this.output.endStreamFrame(start);
+    this.credit -= sizeBytes ?? 0;
+    return sizeBytes !== undefined;
+  }
+}
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
 type StreamOpener = (output: StreamOutput, requestId: number, reader: ByteReader) => DoorStream;
@@ -103,23 +159,19 @@ function openScan(output: StreamOutput, requestId: number, reader: ByteReader): 
 }
 
 /**
- * Serves a SCAN on the TCP door: streams pages of one revision under credit-based flow control.
+ * Serves a SCAN: streams pages of one revision under credit-based flow control.
  *
  * Invariants:
  * - All pages are read at the revision of the first page.
  * - At most one fetch is in flight, and none starts while the credit is used up or the output is full.
  * - A page never exceeds the frame size limit.
  */
-class ScanStream implements DoorStream {
-  private readonly output: StreamOutput;
-  private readonly requestId: number;
+class ScanStream extends DoorStream {
   private readonly call: CallOptions;
   /** True if the client granted no credit. It then gets a single page in a RESULT frame. */
   private readonly singlePage: boolean;
   private request: ScanPageRequest;
-  private credit: number;
   private fetching = false;
-  private ended = false;
 
   constructor(
     output: StreamOutput,
@@ -128,11 +180,9 @@ class ScanStream implements DoorStream {
     creditBytes: number,
     call: CallOptions,
   ) {
-    this.output = output;
-    this.requestId = requestId;
+    super(output, requestId, creditBytes);
     this.request = request;
     this.singlePage = creditBytes === 0;
-    this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
     this.call = call;
   }
 
@@ -140,38 +190,17 @@ class ScanStream implements DoorStream {
     this.fetch();
   }
 
-  grant(creditBytes: number): void {
-    this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
-    this.onDrain();
-  }
-
   onDrain(): void {
-    if (!this.fetching && !this.ended && this.mayContinue()) this.fetch();
+    if (!this.fetching && !this.ended && (this.singlePage || this.mayContinue())) this.fetch();
   }
 
-  end(error: KvError | undefined): void {
-    if (this.ended) return;
-    this.ended = true;
-    if (error !== undefined) {
-      this.output.writeError(this.singlePage ? OPCODE.ERROR : OPCODE.STREAM_END, this.requestId, error);
-    } else if (this.singlePage) {
-      this.output.writeError(
-        OPCODE.ERROR,
-        this.requestId,
-        new KvError('CANCELLED', 'the scan was cancelled'),
-      );
-    } else {
-      endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
-    }
-    this.output.streamEnded(this.requestId);
-  }
-
-  abandon(): void {
-    this.ended = true;
-  }
-
-  private mayContinue(): boolean {
-    return this.singlePage || (this.credit > 0 && this.output.hasRoom);
+  protected override writeEnd(error: KvError | undefined): void {
+    if (!this.singlePage) return super.writeEnd(error);
+    this.output.writeError(
+      OPCODE.ERROR,
+      this.requestId,
+      error ?? new KvError('CANCELLED', 'the scan was cancelled'),
+    );
   }
 
   private fetch(): void {
@@ -207,18 +236,9 @@ class ScanStream implements DoorStream {
   private deliver(page: ScanPageResponse): void {
     this.fetching = false;
     if (this.ended) return;
-    const { out } = this.output;
-    const start = beginFrame(out, this.singlePage ? OPCODE.RESULT : OPCODE.STREAM_DATA, this.requestId);
-    try {
-      writePage(out, page);
-    } catch (error) {
-      // Discard the partial frame, which would corrupt all later frames.
-      out.truncate(start);
-      this.end(asKvError(error));
-      return;
-    }
-    const sizeBytes = this.output.endStreamFrame(start);
-    if (sizeBytes === undefined) {
+    if (
+      !this.writeFrame(this.singlePage ? OPCODE.RESULT : OPCODE.STREAM_DATA, (out) => writePage(out, page))
+    ) {
       // `maxBytes` counts neither the records' metadata nor the record that crosses it.
       const records = page.records.slice(0, page.records.length >> 1);
       if (records.length > 0) this.deliver({ ...page, records, more: true });
@@ -230,7 +250,6 @@ class ScanStream implements DoorStream {
       this.output.streamEnded(this.requestId);
       return;
     }
-    this.credit -= sizeBytes;
     const last = page.records.at(-1);
     const limit = this.request.limit - page.records.length;
     if (!page.more || limit <= 0 || last === undefined) {
@@ -262,7 +281,7 @@ export function openWatch(output: StreamOutput, requestId: number, reader: ByteR
 }
 
 /**
- * Serves a WATCH on the TCP door: streams the service's batches under credit-based flow control.
+ * Serves a WATCH: streams the service's batches under credit-based flow control.
  *
  * Invariants:
  * - The first frame has no events and carries the start revision minus 1.
@@ -271,12 +290,9 @@ export function openWatch(output: StreamOutput, requestId: number, reader: ByteR
  *   here.
  * - A batch larger than `PART_BYTES` is split across frames.
  */
-class WatchStream implements DoorStream {
-  private readonly output: StreamOutput;
-  private readonly requestId: number;
+class WatchStream extends DoorStream {
   private readonly request: WatchRequest;
   private readonly encoder: BatchEncoder;
-  private credit: number;
   private handle: WatchHandle | undefined;
   /**
    * Batches that cannot be sent yet, because the start revision is unknown or there is no credit. The service
@@ -285,14 +301,11 @@ class WatchStream implements DoorStream {
   private queued: WatchBatch[] = [];
   /** True while the service waits for `resume()`. */
   private paused = false;
-  private ended = false;
 
   constructor(output: StreamOutput, requestId: number, request: WatchRequest, creditBytes: number) {
-    this.output = output;
-    this.requestId = requestId;
+    super(output, requestId, creditBytes);
     this.request = request;
     this.encoder = output.batchForm ?? DEFAULT_BATCH_ENCODER;
-    this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
   }
 
   start(): void {
@@ -307,11 +320,6 @@ class WatchStream implements DoorStream {
     );
   }
 
-  grant(creditBytes: number): void {
-    this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
-    this.onDrain();
-  }
-
   onDrain(): void {
     if (!this.paused || this.handle === undefined) return;
     this.sendQueued();
@@ -324,16 +332,8 @@ class WatchStream implements DoorStream {
     while (this.queued.length > 0 && !this.ended && this.mayContinue()) this.send(this.queued.shift()!);
   }
 
-  end(error: KvError | undefined): void {
-    if (this.ended) return;
-    this.abandon();
-    if (error !== undefined) this.output.writeError(OPCODE.STREAM_END, this.requestId, error);
-    else endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
-    this.output.streamEnded(this.requestId);
-  }
-
-  abandon(): void {
-    this.ended = true;
+  override abandon(): void {
+    super.abandon();
     this.queued = [];
     this.handle?.cancel();
   }
@@ -356,10 +356,6 @@ class WatchStream implements DoorStream {
     return !this.paused;
   }
 
-  private mayContinue(): boolean {
-    return this.credit > 0 && this.output.hasRoom;
-  }
-
   private send(batch: WatchBatch): void {
     const partBytes = Math.min(PART_BYTES, this.output.maxFrameBytes * this.encoder.fill);
     const count = batch.events.length;
@@ -371,22 +367,13 @@ class WatchStream implements DoorStream {
         // The event that would overflow the part begins the next one.
         if (to > from && bytes > partBytes) break;
       }
-      const start = beginFrame(this.output.out, OPCODE.STREAM_DATA, this.requestId);
-      try {
-        this.encoder.write(this.output.out, batch, from, to, to < count);
-      } catch (error) {
-        // Discard the partial frame, which would corrupt all later frames.
-        this.output.out.truncate(start);
-        this.end(asKvError(error));
-        return;
-      }
-      const sizeBytes = this.output.endStreamFrame(start);
-      if (sizeBytes === undefined) {
+      if (
+        !this.writeFrame(OPCODE.STREAM_DATA, (out) => this.encoder.write(out, batch, from, to, to < count))
+      ) {
         const details = { revision: batch.events[from]?.record.modRevision ?? batch.revision };
         this.end(new KvError('FRAME_TOO_LARGE', 'an event is longer than the client takes', { details }));
         return;
       }
-      this.credit -= sizeBytes;
       from = to;
     } while (from < count);
     this.output.flushSoon();
@@ -408,7 +395,7 @@ function openSnapshot(output: StreamOutput, requestId: number, reader: ByteReade
 }
 
 /**
- * Serves a SNAPSHOT on the TCP door: streams a header, then the portable snapshot and its trailer, under
+ * Serves a SNAPSHOT: streams a header, then the portable snapshot and its trailer, under
  * credit-based flow control.
  *
  * Invariants:
@@ -416,18 +403,12 @@ function openSnapshot(output: StreamOutput, requestId: number, reader: ByteReade
  *   chunk is buffered.
  * - The snapshot is released when the client disconnects or cancels.
  */
-class SnapshotFlow implements DoorStream {
-  private readonly output: StreamOutput;
-  private readonly requestId: number;
+class SnapshotFlow extends DoorStream {
   private readonly call: CallOptions;
-  private credit: number;
-  private wake: (() => void) | undefined;
-  private ended = false;
+  private readonly gate = new BackpressureGate();
 
   constructor(output: StreamOutput, requestId: number, creditBytes: number, call: CallOptions) {
-    this.output = output;
-    this.requestId = requestId;
-    this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
+    super(output, requestId, creditBytes);
     this.call = call;
   }
 
@@ -438,26 +419,13 @@ class SnapshotFlow implements DoorStream {
     );
   }
 
-  grant(creditBytes: number): void {
-    this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
-    this.onDrain();
-  }
-
   onDrain(): void {
-    if (this.mayContinue()) this.wakeSender();
+    if (this.mayContinue()) this.gate.open();
   }
 
-  end(error: KvError | undefined): void {
-    if (this.ended) return;
-    this.abandon();
-    if (error !== undefined) this.output.writeError(OPCODE.STREAM_END, this.requestId, error);
-    else endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
-    this.output.streamEnded(this.requestId);
-  }
-
-  abandon(): void {
-    this.ended = true;
-    this.wakeSender();
+  override abandon(): void {
+    super.abandon();
+    this.gate.open();
   }
 
   private async run(): Promise<void> {
@@ -479,31 +447,12 @@ class SnapshotFlow implements DoorStream {
 
   private send(write: (out: ByteWriter) => void): void {
     if (this.ended) return;
-    const start = beginFrame(this.output.out, OPCODE.STREAM_DATA, this.requestId);
-    write(this.output.out);
-    const sizeBytes = this.output.endStreamFrame(start);
-    if (sizeBytes === undefined)
+    if (!this.writeFrame(OPCODE.STREAM_DATA, write))
       throw new KvError('FRAME_TOO_LARGE', 'a part of the snapshot is longer than the client takes');
-    this.credit -= sizeBytes;
     this.output.flushSoon();
   }
 
-  private mayContinue(): boolean {
-    return this.credit > 0 && this.output.hasRoom;
-  }
-
-  /** Resolves when the stream may send again or has ended. */
-  private async waitUntilWritable(): Promise<void> {
-    while (!this.ended && !this.mayContinue()) {
-      await new Promise<void>((resolve) => {
-        this.wake = resolve;
-      });
-    }
-  }
-
-  private wakeSender(): void {
-    const { wake } = this;
-    this.wake = undefined;
-    wake?.();
+  private waitUntilWritable(): Promise<void> {
+    return this.gate.until(() => this.ended || this.mayContinue());
   }
 }

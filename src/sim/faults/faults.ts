@@ -40,12 +40,6 @@ const NO_BROKER = 'nodes reach each other without a broker';
 /** Ends a step's fault. Undefined for an instantaneous step. */
 type Undo = (() => void) | undefined;
 
-interface FaultsOptions {
-  readonly world: World;
-  readonly budget: DamageBudget;
-  readonly keeper: Keeper;
-}
-
 export class Faults {
   readonly #world: World;
   readonly #budget: DamageBudget;
@@ -66,17 +60,14 @@ export class Faults {
   clocksMoved = false;
   #ended = false;
 
-  constructor({ world, budget, keeper }: FaultsOptions) {
+  constructor(world: World, budget: DamageBudget, keeper: Keeper) {
     this.#world = world;
     this.#budget = budget;
     this.#keeper = keeper;
     this.#clients = new ClientFaults(world);
     this.#broker = world.broker && new BrokerFaults(world.broker);
     this.#restarts = new Restarts(world, budget, keeper);
-    this.#links = new LinkEffects({
-      nodes: () => [...world.nodes.keys()].sort((a, b) => a - b),
-      setLink: (from, to, fault) => world.setLink(from, to, fault),
-    });
+    this.#links = new LinkEffects(world);
   }
 
   /** Schedules the plan's steps, relative to now. */

@@ -36,7 +36,7 @@ export class Hazards {
     const { budget } = this;
     this.checks = new Checks(world, (id) => budget.isDamaged(id));
     this.keeper = new Keeper(world, this.checks, budget);
-    this.faults = new Faults({ world, budget, keeper: this.keeper });
+    this.faults = new Faults(world, budget, this.keeper);
     this.checks.onPromise = (from, type) => this.faults.promised(from, type);
     world.scheduler.afterEvent = () => {
       this.faults.afterEvent();

@@ -60,12 +60,6 @@ export function linkEffectOf(
   }
 }
 
-interface LinkEffectsOptions {
-  /** Returns all node ids, in a stable order. */
-  readonly nodes: () => readonly NodeId[];
-  readonly setLink: (from: NodeId, to: NodeId, fault: LinkFault) => void;
-}
-
 /**
  * Combines the effects of overlapping plan steps on the links between nodes.
  *
@@ -73,13 +67,13 @@ interface LinkEffectsOptions {
  * and end. It is healthy when there are none.
  */
 export class LinkEffects {
-  readonly #options: LinkEffectsOptions;
+  readonly #world: World;
   readonly #effects = new Map<number, LinkEffect>();
   /** The serialized fault currently applied to each unhealthy link. */
   readonly #appliedFaults = new Map<string, string>();
 
-  constructor(options: LinkEffectsOptions) {
-    this.#options = options;
+  constructor(world: World) {
+    this.#world = world;
   }
 
   /** @param step The step id, which identifies the effect. */
@@ -99,7 +93,7 @@ export class LinkEffects {
 
   /** Recomputes all link faults. Must also be called after a node is added. */
   refresh(): void {
-    const nodes = this.#options.nodes();
+    const nodes = [...this.#world.nodes.keys()].sort((a, b) => a - b);
     for (const from of nodes) for (const to of nodes) if (from !== to) this.#refreshLink(from, to);
   }
 
@@ -114,7 +108,7 @@ export class LinkEffects {
     if ((this.#appliedFaults.get(link) ?? '') === text) return;
     if (combined === HEALTHY) this.#appliedFaults.delete(link);
     else this.#appliedFaults.set(link, text);
-    this.#options.setLink(from, to, combined);
+    this.#world.setLink(from, to, combined);
   }
 }
 

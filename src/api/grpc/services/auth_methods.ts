@@ -6,7 +6,7 @@ import type { AuthRequest } from '../../../wire/messages/messages.ts';
 import { etcdError } from '../etcd_errors.ts';
 import * as messages from '../messages/auth.ts';
 import type { ResponseHeader } from '../messages/kv.ts';
-import { type CallContext, type ServiceTable, type UnaryMethod, unary } from '../method.ts';
+import { type ServiceTable, type UnaryMethod, unary } from '../method.ts';
 import type { MessageType } from '../protobuf/message_type.ts';
 import { CODE, GrpcError } from '../status.ts';
 import {
@@ -20,161 +20,138 @@ import {
 /** Indexed by etcd's Permission.Type value. */
 const PERMISSION_KINDS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
 
-export function authService(context: EtcdContext): ServiceTable {
-  return {
-    name: 'etcdserverpb.Auth',
-    methods: [...generalMethods(context), ...userMethods(context), ...roleMethods(context)],
-  };
-}
-
 type HeaderOnlyResponse = { header: ResponseHeader | undefined };
 
-/** Returns a factory for methods that apply an auth change and respond with only a header. */
-function changeMethodFactory({ service }: EtcdContext) {
+export function authService({ service }: EtcdContext): ServiceTable {
   const headers = new ResponseHeaders(service);
-  return <Request extends object>(
+  /** Defines a method that applies an auth change and responds with only a header. */
+  const change = <Request extends object>(
     name: string,
     request: MessageType<Request>,
     response: MessageType<HeaderOnlyResponse>,
     changeOf: (request: Request) => AuthRequest,
   ): UnaryMethod =>
-    unary(name, request, response, async (message, call: CallContext) => {
+    unary(name, request, response, async (message, call) => {
       await service.auth.change(changeOf(message), callOptionsOf(service, call));
       return { header: headers.header() };
     });
-}
-
-function generalMethods(context: EtcdContext): UnaryMethod[] {
-  const { service } = context;
-  const headers = new ResponseHeaders(service);
-  const change = changeMethodFactory(context);
-  return [
-    change('AuthEnable', messages.AuthEnableRequest, messages.AuthEnableResponse, () => ({ type: 'enable' })),
-    change('AuthDisable', messages.AuthDisableRequest, messages.AuthDisableResponse, () => ({
-      type: 'disable',
-    })),
-    unary('AuthStatus', messages.AuthStatusRequest, messages.AuthStatusResponse, async (_request, call) => {
-      const { enabled, authRevision } = await service.auth.status(callOptionsOf(service, call));
-      return { header: headers.header(), enabled, authRevision };
-    }),
-    unary(
-      'Authenticate',
-      messages.AuthenticateRequest,
-      messages.AuthenticateResponse,
-      async ({ name, password }, { timeoutMs, caller }) => {
-        // Pass no identity: any token sent with an Authenticate call is ignored.
-        const { token } = await service.auth.authenticate(name, password, { timeoutMs, caller });
-        if (token === '') throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: this node issues no tokens');
-        return { header: headers.header(), token };
-      },
-    ),
-  ];
-}
-
-function userMethods(context: EtcdContext): UnaryMethod[] {
-  const { service } = context;
-  const headers = new ResponseHeaders(service);
-  const change = changeMethodFactory(context);
-  return [
-    change('UserAdd', messages.AuthUserAddRequest, messages.AuthUserAddResponse, (request) => {
-      rejectHashedPassword(request.hashedPassword);
-      const password = request.options?.no_password === true ? undefined : request.password;
-      return { type: 'userAdd', user: request.name, password };
-    }),
-    unary('UserGet', messages.AuthUserGetRequest, messages.AuthUserGetResponse, async ({ name }, call) => {
-      const { roles } = await service.auth.user(name, callOptionsOf(service, call));
-      return { header: headers.header(), roles: [...roles] };
-    }),
-    unary(
-      'UserList',
-      messages.AuthUserListRequest,
-      messages.AuthUserListResponse,
-      async (_request, call) => ({
-        users: await service.auth.users(callOptionsOf(service, call)),
-        header: headers.header(),
+  return {
+    name: 'etcdserverpb.Auth',
+    methods: [
+      change('AuthEnable', messages.AuthEnableRequest, messages.AuthEnableResponse, () => ({
+        type: 'enable',
+      })),
+      change('AuthDisable', messages.AuthDisableRequest, messages.AuthDisableResponse, () => ({
+        type: 'disable',
+      })),
+      unary('AuthStatus', messages.AuthStatusRequest, messages.AuthStatusResponse, async (_request, call) => {
+        const { enabled, authRevision } = await service.auth.status(callOptionsOf(service, call));
+        return { header: headers.header(), enabled, authRevision };
       }),
-    ),
-    change('UserDelete', messages.AuthUserDeleteRequest, messages.AuthUserDeleteResponse, ({ name }) => ({
-      type: 'userDelete',
-      user: name,
-    })),
-    change(
-      'UserChangePassword',
-      messages.AuthUserChangePasswordRequest,
-      messages.AuthUserChangePasswordResponse,
-      ({ name, password, hashedPassword }) => {
-        rejectHashedPassword(hashedPassword);
-        return { type: 'userChangePassword', user: name, password };
-      },
-    ),
-    change(
-      'UserGrantRole',
-      messages.AuthUserGrantRoleRequest,
-      messages.AuthUserGrantRoleResponse,
-      ({ user, role }) => ({ type: 'userGrantRole', user, role }),
-    ),
-    change(
-      'UserRevokeRole',
-      messages.AuthUserRevokeRoleRequest,
-      messages.AuthUserRevokeRoleResponse,
-      ({ name, role }) => ({ type: 'userRevokeRole', user: name, role }),
-    ),
-  ];
-}
-
-function roleMethods(context: EtcdContext): UnaryMethod[] {
-  const { service } = context;
-  const headers = new ResponseHeaders(service);
-  const change = changeMethodFactory(context);
-  return [
-    change('RoleAdd', messages.AuthRoleAddRequest, messages.AuthRoleAddResponse, ({ name }) => ({
-      type: 'roleAdd',
-      role: name,
-    })),
-    unary('RoleGet', messages.AuthRoleGetRequest, messages.AuthRoleGetResponse, async ({ role }, call) => {
-      const { grants } = await service.auth.role(role, callOptionsOf(service, call));
-      // Omit action grants, which etcd's API cannot express.
-      const keys = grants.filter((grant) => actionOf(grant) === undefined);
-      return { header: headers.header(), perm: keys.map(permissionOf) };
-    }),
-    unary(
-      'RoleList',
-      messages.AuthRoleListRequest,
-      messages.AuthRoleListResponse,
-      async (_request, call) => ({
-        roles: await service.auth.roles(callOptionsOf(service, call)),
-        header: headers.header(),
+      unary(
+        'Authenticate',
+        messages.AuthenticateRequest,
+        messages.AuthenticateResponse,
+        async ({ name, password }, { timeoutMs, caller }) => {
+          // Pass no identity: any token sent with an Authenticate call is ignored.
+          const { token } = await service.auth.authenticate(name, password, { timeoutMs, caller });
+          if (token === '') throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: this node issues no tokens');
+          return { header: headers.header(), token };
+        },
+      ),
+      change('UserAdd', messages.AuthUserAddRequest, messages.AuthUserAddResponse, (request) => {
+        rejectHashedPassword(request.hashedPassword);
+        const password = request.options?.no_password === true ? undefined : request.password;
+        return { type: 'userAdd', user: request.name, password };
       }),
-    ),
-    change('RoleDelete', messages.AuthRoleDeleteRequest, messages.AuthRoleDeleteResponse, ({ role }) => ({
-      type: 'roleDelete',
-      role,
-    })),
-    change(
-      'RoleGrantPermission',
-      messages.AuthRoleGrantPermissionRequest,
-      messages.AuthRoleGrantPermissionResponse,
-      ({ name, perm }) => {
-        if (perm === undefined) throw etcdError('PermissionNotGiven');
-        if (perm.key.length === 0) throw etcdError('InvalidAuthMgmt');
-        const kind = PERMISSION_KINDS[perm.permType];
-        if (kind === undefined) throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown permission');
-        const grant: Grant = { kind, key: storedKey(perm.key), end: storedEndOf(perm.range_end) };
-        return { type: 'roleGrant', role: name, grant };
-      },
-    ),
-    change(
-      'RoleRevokePermission',
-      messages.AuthRoleRevokePermissionRequest,
-      messages.AuthRoleRevokePermissionResponse,
-      ({ role, key, range_end: end }) => ({
-        type: 'roleRevoke',
+      unary('UserGet', messages.AuthUserGetRequest, messages.AuthUserGetResponse, async ({ name }, call) => {
+        const { roles } = await service.auth.user(name, callOptionsOf(service, call));
+        return { header: headers.header(), roles: [...roles] };
+      }),
+      unary(
+        'UserList',
+        messages.AuthUserListRequest,
+        messages.AuthUserListResponse,
+        async (_request, call) => ({
+          users: await service.auth.users(callOptionsOf(service, call)),
+          header: headers.header(),
+        }),
+      ),
+      change('UserDelete', messages.AuthUserDeleteRequest, messages.AuthUserDeleteResponse, ({ name }) => ({
+        type: 'userDelete',
+        user: name,
+      })),
+      change(
+        'UserChangePassword',
+        messages.AuthUserChangePasswordRequest,
+        messages.AuthUserChangePasswordResponse,
+        ({ name, password, hashedPassword }) => {
+          rejectHashedPassword(hashedPassword);
+          return { type: 'userChangePassword', user: name, password };
+        },
+      ),
+      change(
+        'UserGrantRole',
+        messages.AuthUserGrantRoleRequest,
+        messages.AuthUserGrantRoleResponse,
+        ({ user, role }) => ({ type: 'userGrantRole', user, role }),
+      ),
+      change(
+        'UserRevokeRole',
+        messages.AuthUserRevokeRoleRequest,
+        messages.AuthUserRevokeRoleResponse,
+        ({ name, role }) => ({ type: 'userRevokeRole', user: name, role }),
+      ),
+      change('RoleAdd', messages.AuthRoleAddRequest, messages.AuthRoleAddResponse, ({ name }) => ({
+        type: 'roleAdd',
+        role: name,
+      })),
+      unary('RoleGet', messages.AuthRoleGetRequest, messages.AuthRoleGetResponse, async ({ role }, call) => {
+        const { grants } = await service.auth.role(role, callOptionsOf(service, call));
+        // Omit action grants, which etcd's API cannot express.
+        const keys = grants.filter((grant) => actionOf(grant) === undefined);
+        return { header: headers.header(), perm: keys.map(permissionOf) };
+      }),
+      unary(
+        'RoleList',
+        messages.AuthRoleListRequest,
+        messages.AuthRoleListResponse,
+        async (_request, call) => ({
+          roles: await service.auth.roles(callOptionsOf(service, call)),
+          header: headers.header(),
+        }),
+      ),
+      change('RoleDelete', messages.AuthRoleDeleteRequest, messages.AuthRoleDeleteResponse, ({ role }) => ({
+        type: 'roleDelete',
         role,
-        key: storedKey(key),
-        end: storedEndOf(end),
-      }),
-    ),
-  ];
+      })),
+      change(
+        'RoleGrantPermission',
+        messages.AuthRoleGrantPermissionRequest,
+        messages.AuthRoleGrantPermissionResponse,
+        ({ name, perm }) => {
+          if (perm === undefined) throw etcdError('PermissionNotGiven');
+          if (perm.key.length === 0) throw etcdError('InvalidAuthMgmt');
+          const kind = PERMISSION_KINDS[perm.permType];
+          if (kind === undefined)
+            throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown permission');
+          const grant: Grant = { kind, key: storedKey(perm.key), end: storedEndOf(perm.range_end) };
+          return { type: 'roleGrant', role: name, grant };
+        },
+      ),
+      change(
+        'RoleRevokePermission',
+        messages.AuthRoleRevokePermissionRequest,
+        messages.AuthRoleRevokePermissionResponse,
+        ({ role, key, range_end: end }) => ({
+          type: 'roleRevoke',
+          role,
+          key: storedKey(key),
+          end: storedEndOf(end),
+        }),
+      ),
+    ],
+  };
 }
 
 function permissionOf({ kind, key, end }: Grant): ReturnType<typeof messages.Permission.create> {

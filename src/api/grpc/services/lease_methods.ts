@@ -22,14 +22,7 @@ import {
   LeaseTimeToLiveRequest,
   LeaseTimeToLiveResponse,
 } from '../messages/lease.ts';
-import {
-  type Method,
-  type ServiceTable,
-  type StreamCall,
-  type StreamHandler,
-  streaming,
-  unary,
-} from '../method.ts';
+import { type ServiceTable, type StreamCall, type StreamHandler, streaming, unary } from '../method.ts';
 import { callOptionsOf, type EtcdContext, LeaderCheck, ResponseHeaders } from './etcd_context.ts';
 import { retryInStream } from './retry_without_leader.ts';
 
@@ -39,65 +32,63 @@ const MIN_TTL_SECONDS = 1;
 /** Maximum number of pending keep-alives per stream. */
 const MAX_PENDING = 100_000;
 
-export function leaseService(context: EtcdContext, ports: Ports): ServiceTable {
-  return { name: 'etcdserverpb.Lease', methods: [...writeMethods(context, ports), ...readMethods(context)] };
-}
-
-function writeMethods({ service }: EtcdContext, ports: Ports): Method[] {
+export function leaseService({ service }: EtcdContext, ports: Ports): ServiceTable {
   const headers = new ResponseHeaders(service);
-  return [
-    unary('LeaseGrant', LeaseGrantRequest, LeaseGrantResponse, async (request, call) => {
-      // Report an invalid token before any other error, as etcd does.
-      const options = callOptionsOf(service, call);
-      if (request.TTL > MAX_TTL_SECONDS) throw etcdError('LeaseTTLTooLarge');
-      headers.requireLeader(call);
-      const ttlMs = Math.max(MIN_TTL_SECONDS, request.TTL) * 1_000;
-      const command = { type: 'leaseGrant', id: NO_WRITE_ID, lease: request.ID, ttlMs } as const;
-      const result = await write(service, command, 'lease', options);
-      return {
-        header: headers.header(result.revision),
-        ID: result.lease,
-        TTL: Math.ceil(result.ttlMs / 1_000),
-        error: '',
-      };
-    }),
-    unary('LeaseRevoke', LeaseRevokeRequest, LeaseRevokeResponse, async ({ ID }, call) => {
-      const options = callOptionsOf(service, call);
-      // 0 is never a valid lease id.
-      if (ID === 0n) throw etcdError('LeaseNotFound');
-      headers.requireLeader(call);
-      const command = { type: 'leaseRevoke', id: NO_WRITE_ID, lease: ID } as const;
-      const result = await write(service, command, 'done', options);
-      return { header: headers.header(result.revision) };
-    }),
-    streaming(
-      'LeaseKeepAlive',
-      LeaseKeepAliveRequest,
-      LeaseKeepAliveResponse,
-      true,
-      (call) => new KeepAliveStream(service, ports, call),
-    ),
-  ];
-}
-
-function readMethods({ service }: EtcdContext): Method[] {
-  const headers = new ResponseHeaders(service);
-  return [
-    unary('LeaseTimeToLive', LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, async ({ ID, keys }, call) => {
-      const found = await service.leases.timeToLive(ID, keys, callOptionsOf(service, call));
-      return {
-        header: headers.header(found.revision),
-        ID,
-        TTL: found.remainingMs < 0 ? -1 : Math.floor(found.remainingMs / 1_000),
-        grantedTTL: Math.ceil(found.ttlMs / 1_000),
-        keys: found.keys.map((key) => userKey(key)),
-      };
-    }),
-    unary('LeaseLeases', LeaseLeasesRequest, LeaseLeasesResponse, async (_request, call) => {
-      const { revision, leases } = await service.leases.list(callOptionsOf(service, call));
-      return { header: headers.header(revision), leases: leases.map((ID) => ({ ID })) };
-    }),
-  ];
+  return {
+    name: 'etcdserverpb.Lease',
+    methods: [
+      unary('LeaseGrant', LeaseGrantRequest, LeaseGrantResponse, async (request, call) => {
+        // Report an invalid token before any other error, as etcd does.
+        const options = callOptionsOf(service, call);
+        if (request.TTL > MAX_TTL_SECONDS) throw etcdError('LeaseTTLTooLarge');
+        headers.requireLeader(call);
+        const ttlMs = Math.max(MIN_TTL_SECONDS, request.TTL) * 1_000;
+        const command = { type: 'leaseGrant', id: NO_WRITE_ID, lease: request.ID, ttlMs } as const;
+        const result = await write(service, command, 'lease', options);
+        return {
+          header: headers.header(result.revision),
+          ID: result.lease,
+          TTL: Math.ceil(result.ttlMs / 1_000),
+          error: '',
+        };
+      }),
+      unary('LeaseRevoke', LeaseRevokeRequest, LeaseRevokeResponse, async ({ ID }, call) => {
+        const options = callOptionsOf(service, call);
+        // 0 is never a valid lease id.
+        if (ID === 0n) throw etcdError('LeaseNotFound');
+        headers.requireLeader(call);
+        const command = { type: 'leaseRevoke', id: NO_WRITE_ID, lease: ID } as const;
+        const result = await write(service, command, 'done', options);
+        return { header: headers.header(result.revision) };
+      }),
+      streaming(
+        'LeaseKeepAlive',
+        LeaseKeepAliveRequest,
+        LeaseKeepAliveResponse,
+        true,
+        (call) => new KeepAliveStream(service, ports, call),
+      ),
+      unary(
+        'LeaseTimeToLive',
+        LeaseTimeToLiveRequest,
+        LeaseTimeToLiveResponse,
+        async ({ ID, keys }, call) => {
+          const found = await service.leases.timeToLive(ID, keys, callOptionsOf(service, call));
+          return {
+            header: headers.header(found.revision),
+            ID,
+            TTL: found.remainingMs < 0 ? -1 : Math.floor(found.remainingMs / 1_000),
+            grantedTTL: Math.ceil(found.ttlMs / 1_000),
+            keys: found.keys.map((key) => userKey(key)),
+          };
+        },
+      ),
+      unary('LeaseLeases', LeaseLeasesRequest, LeaseLeasesResponse, async (_request, call) => {
+        const { revision, leases } = await service.leases.list(callOptionsOf(service, call));
+        return { header: headers.header(revision), leases: leases.map((ID) => ({ ID })) };
+      }),
+    ],
+  };
 }
 
 /**

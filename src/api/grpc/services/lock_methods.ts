@@ -13,11 +13,9 @@ import {
 import { observeLeader } from '../../../client/recipes/observe.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import type { StoredRecord } from '../../../foundation/record.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Service } from '../../../service/service.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
-import { BackpressureGate } from '../../backpressure_gate.ts';
 import { Contender, recipeStoreOf } from '../../contender.ts';
 import { write } from '../../write.ts';
 import { etcdError } from '../etcd_errors.ts';
@@ -36,15 +34,7 @@ import {
   UnlockRequest,
   UnlockResponse,
 } from '../messages/lease.ts';
-import {
-  type CallContext,
-  type Method,
-  type ServiceTable,
-  type StreamCall,
-  type StreamHandler,
-  streaming,
-  unary,
-} from '../method.ts';
+import { type CallContext, type ServiceTable, sendAll, streaming, unary } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
 import {
   callOptionsOf,
@@ -85,63 +75,59 @@ export function lockService({ service }: EtcdContext, ports: Ports): ServiceTabl
 }
 
 type Leader = ReturnType<typeof LeaderKey.create>;
-type ObserveResponse = ReturnType<typeof LeaderResponse.create>;
 
-export function electionService(context: EtcdContext, ports: Ports): ServiceTable {
-  return {
-    name: 'v3electionpb.Election',
-    methods: [...candidateMethods(context, ports), ...observerMethods(context, ports)],
-  };
-}
-
-function candidateMethods({ service }: EtcdContext, ports: Ports): Method[] {
+export function electionService({ service }: EtcdContext, ports: Ports): ServiceTable {
   const headers = new ResponseHeaders(service);
   const newContender = (call: CallContext): Contender => {
     headers.requireLeader(call);
     return contenderOf(service, ports, call);
   };
-  return [
-    unary('Campaign', CampaignRequest, CampaignResponse, async ({ name, lease: given, value }, call) => {
-      try {
-        const { createRevision: rev, key, lease } = await newContender(call).acquire(name, given, value);
-        return { header: headers.header(), leader: { name, key: userKey(key), rev, lease } };
-      } catch (error) {
-        throw recipeError(error, 'election: session is expired');
-      }
-    }),
-    unary('Proclaim', ProclaimRequest, ProclaimResponse, async ({ leader, value }, call) => {
-      const entry = toQueueEntry(leader);
-      const { done, revision } = await setEntryValue(newContender(call).store, entry, value);
-      if (!done) throw new GrpcError(CODE.UNKNOWN, 'election: not leader');
-      return { header: headers.header(revision) };
-    }),
-    unary('Resign', ResignRequest, ResignResponse, async ({ leader }, call) => {
-      const entry = toQueueEntry(leader);
-      const { revision } = await dequeue(newContender(call).store, entry);
-      return { header: headers.header(revision) };
-    }),
-  ];
-}
-
-function observerMethods({ service }: EtcdContext, ports: Ports): Method[] {
-  const headers = new ResponseHeaders(service);
-  return [
-    unary('Leader', LeaderRequest, LeaderResponse, async ({ name }, call) => {
-      const { record, revision } = await readQueueHead(
-        contenderOf(service, ports, call).store,
-        queueOf(name),
-      );
-      if (record === undefined) throw new GrpcError(CODE.UNKNOWN, 'election: no leader');
-      return { header: headers.header(revision), kv: keyValueOf(record) };
-    }),
-    streaming('Observe', LeaderRequest, LeaderResponse, false, (call) => {
-      const leader = new LeaderCheck(headers, call.context, ports, (error) => call.end(error));
-      return new ObserveStream(call, headers, leader, async function* (name, signal) {
-        const { identity, caller } = await resolveCallOptions(service, call.context);
-        yield* observeLeader(recipeStoreOf(service, ports, { identity, caller }), queueOf(name), signal);
-      });
-    }),
-  ];
+  return {
+    name: 'v3electionpb.Election',
+    methods: [
+      unary('Campaign', CampaignRequest, CampaignResponse, async ({ name, lease: given, value }, call) => {
+        try {
+          const { createRevision: rev, key, lease } = await newContender(call).acquire(name, given, value);
+          return { header: headers.header(), leader: { name, key: userKey(key), rev, lease } };
+        } catch (error) {
+          throw recipeError(error, 'election: session is expired');
+        }
+      }),
+      unary('Proclaim', ProclaimRequest, ProclaimResponse, async ({ leader, value }, call) => {
+        const entry = toQueueEntry(leader);
+        const { done, revision } = await setEntryValue(newContender(call).store, entry, value);
+        if (!done) throw new GrpcError(CODE.UNKNOWN, 'election: not leader');
+        return { header: headers.header(revision) };
+      }),
+      unary('Resign', ResignRequest, ResignResponse, async ({ leader }, call) => {
+        const entry = toQueueEntry(leader);
+        const { revision } = await dequeue(newContender(call).store, entry);
+        return { header: headers.header(revision) };
+      }),
+      unary('Leader', LeaderRequest, LeaderResponse, async ({ name }, call) => {
+        const { record, revision } = await readQueueHead(
+          contenderOf(service, ports, call).store,
+          queueOf(name),
+        );
+        if (record === undefined) throw new GrpcError(CODE.UNKNOWN, 'election: no leader');
+        return { header: headers.header(revision), kv: keyValueOf(record) };
+      }),
+      streaming('Observe', LeaderRequest, LeaderResponse, false, (call) => {
+        const leader = new LeaderCheck(headers, call.context, ports, (error) => call.end(error));
+        // A slow client may miss intermediate changes.
+        return sendAll(
+          call,
+          async function* ({ name }, signal) {
+            const { identity, caller } = await resolveCallOptions(service, call.context);
+            const store = recipeStoreOf(service, ports, { identity, caller });
+            for await (const record of observeLeader(store, queueOf(name), signal))
+              yield { header: headers.header(record.modRevision), kv: keyValueOf(record) };
+          },
+          () => leader.end(),
+        );
+      }),
+    ],
+  };
 }
 
 /**
@@ -154,56 +140,6 @@ function toQueueEntry(leader: Leader | undefined): QueueEntry {
   // No key has such a create revision, and comparing with 0 would match a missing key.
   if (leader.rev <= 0) throw new GrpcError(CODE.UNKNOWN, 'election: not leader');
   return { key: storedKey(leader.key), createRevision: leader.rev, lease: leader.lease };
-}
-
-/** Streams leader changes at the client's pace. A slow client may miss intermediate changes. */
-class ObserveStream implements StreamHandler<{ name: Uint8Array }> {
-  readonly #call: StreamCall<ObserveResponse>;
-  readonly #headers: ResponseHeaders;
-  readonly #observe: (name: Uint8Array, signal: AbortSignal) => AsyncIterable<StoredRecord>;
-  readonly #leaderCheck: LeaderCheck;
-  readonly #stop = new AbortController();
-  readonly #turnstile = new BackpressureGate();
-
-  constructor(
-    call: StreamCall<ObserveResponse>,
-    headers: ResponseHeaders,
-    leader: LeaderCheck,
-    observe: (name: Uint8Array, signal: AbortSignal) => AsyncIterable<StoredRecord>,
-  ) {
-    this.#call = call;
-    this.#headers = headers;
-    this.#leaderCheck = leader;
-    this.#observe = observe;
-  }
-
-  message({ name }: { name: Uint8Array }): void {
-    this.#run(name).then(
-      () => this.#call.end(),
-      (error: unknown) => this.#call.end(error),
-    );
-  }
-
-  onHalfClose(): void {}
-
-  onClose(): void {
-    this.#leaderCheck.end();
-    this.#stop.abort();
-    this.#turnstile.open();
-  }
-
-  onDrain(): void {
-    this.#turnstile.open();
-  }
-
-  async #run(name: Uint8Array): Promise<void> {
-    const { signal } = this.#stop;
-    for await (const record of this.#observe(name, signal)) {
-      if (signal.aborted) return;
-      this.#call.send({ header: this.#headers.header(record.modRevision), kv: keyValueOf(record) });
-      await this.#turnstile.until(() => signal.aborted || this.#call.hasRoom);
-    }
-  }
 }
 
 function contenderOf(service: Service, ports: Ports, call: CallContext): Contender {

@@ -1,8 +1,7 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
 import type { Alarm } from '../../../kv/model/command.ts';
-import type { SnapshotStream } from '../../../service/service.ts';
+import type { Service } from '../../../service/service.ts';
 import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
-import { BackpressureGate } from '../../backpressure_gate.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
   AlarmAction,
@@ -25,15 +24,7 @@ import {
   StatusRequest,
   StatusResponse,
 } from '../messages/cluster.ts';
-import {
-  type ServiceTable,
-  type StreamCall,
-  type StreamHandler,
-  type StreamMethod,
-  streaming,
-  type UnaryMethod,
-  unary,
-} from '../method.ts';
+import { type CallContext, type ServiceTable, sendAll, streaming, unary } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
 import {
   callOptionsOf,
@@ -43,83 +34,76 @@ import {
   resolveCallOptions,
 } from './etcd_context.ts';
 
-export function maintenanceService(context: EtcdContext): ServiceTable {
+export function maintenanceService({ service }: EtcdContext): ServiceTable {
+  const headers = new ResponseHeaders(service);
   return {
     name: 'etcdserverpb.Maintenance',
-    methods: [...generalMethods(context), ...alarmMethods(context), snapshotMethod(context)],
+    methods: [
+      unary('Status', StatusRequest, StatusResponse, () => {
+        const status = service.status();
+        const errors = status.leader === 0 ? ['etcdserver: no leader'] : [];
+        if (status.health !== 'ok') errors.push(status.health);
+        for (const alarm of status.alarms) errors.push(alarmText(alarm));
+        return {
+          header: headers.header(status.revision),
+          version: ETCD_VERSION,
+          dbSize: status.dataBytes,
+          leader: BigInt(status.leader),
+          raftIndex: status.commitIndex,
+          raftTerm: status.term,
+          raftAppliedIndex: status.appliedIndex,
+          errors,
+          dbSizeInUse: status.dataBytes,
+          isLearner: status.role === 'learner',
+        };
+      }),
+      // A no-op, because background compaction reclaims space continuously.
+      unary('Defragment', DefragmentRequest, DefragmentResponse, () => ({ header: headers.header() })),
+      unary('MoveLeader', MoveLeaderRequest, MoveLeaderResponse, async ({ targetID }, call) => {
+        const { nodeId, leader } = service.summary();
+        if (leader === 0) throw etcdError('NoLeader');
+        if (leader !== nodeId) throw etcdError('NotLeader');
+        const { members } = await service.members(callOptionsOf(service, call));
+        const target = members.find(({ id }) => BigInt(id) === targetID);
+        if (target === undefined || target.role !== 'voter') throw etcdError('BadLeaderTransferee');
+        if (target.id !== nodeId) await service.moveLeader(target.id, callOptionsOf(service, call));
+        return { header: headers.header() };
+      }),
+      unary('Hash', HashRequest, HashResponse, async (_request, call) => {
+        const hash = await service.hash({ revision: 0, compactRevision: 0 }, callOptionsOf(service, call));
+        return { header: headers.header(), hash: shortHash(hash) };
+      }),
+      unary('HashKV', HashKVRequest, HashKVResponse, async (request, call) => {
+        const revision = Math.max(0, request.revision);
+        const hash = await service.hash({ revision, compactRevision: 0 }, callOptionsOf(service, call));
+        return { header: headers.header(), hash: shortHash(hash), compact_revision: hash.compactRevision };
+      }),
+      unary('Downgrade', DowngradeRequest, DowngradeResponse, () => {
+        throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: there is nothing to downgrade to');
+      }),
+      unary('Alarm', AlarmRequest, AlarmResponse, async (request, call) => {
+        const options = callOptionsOf(service, call);
+        const { action, alarm: wanted } = request;
+        const { values } = AlarmAction;
+        if (action === values.GET) {
+          const { revision, alarms } = await service.alarms(options);
+          const matching = alarms.map(alarmOf).filter(({ alarm }) => wanted === 0 || alarm === wanted);
+          return { header: headers.header(revision), alarms: matching };
+        }
+        if (action !== values.ACTIVATE && action !== values.DEACTIVATE) {
+          throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown action on alarms');
+        }
+        const type = toAlarmType(wanted);
+        const member = Number(BigInt.asUintN(53, request.memberID));
+        const change = action === values.ACTIVATE ? 'raise' : 'clear';
+        const changed = await service.changeAlarm(change, { type, member, byNode: false }, options);
+        return { header: headers.header(changed.revision), alarms: changed.alarms.map(alarmOf) };
+      }),
+      streaming('Snapshot', SnapshotRequest, SnapshotResponse, false, (call) =>
+        sendAll(call, () => snapshotParts(service, call.context)),
+      ),
+    ],
   };
-}
-
-function generalMethods({ service }: EtcdContext): UnaryMethod[] {
-  const headers = new ResponseHeaders(service);
-  return [
-    unary('Status', StatusRequest, StatusResponse, () => {
-      const status = service.status();
-      const errors = status.leader === 0 ? ['etcdserver: no leader'] : [];
-      if (status.health !== 'ok') errors.push(status.health);
-      for (const alarm of status.alarms) errors.push(alarmText(alarm));
-      return {
-        header: headers.header(status.revision),
-        version: ETCD_VERSION,
-        dbSize: status.dataBytes,
-        leader: BigInt(status.leader),
-        raftIndex: status.commitIndex,
-        raftTerm: status.term,
-        raftAppliedIndex: status.appliedIndex,
-        errors,
-        dbSizeInUse: status.dataBytes,
-        isLearner: status.role === 'learner',
-      };
-    }),
-    // A no-op, because background compaction reclaims space continuously.
-    unary('Defragment', DefragmentRequest, DefragmentResponse, () => ({ header: headers.header() })),
-    unary('MoveLeader', MoveLeaderRequest, MoveLeaderResponse, async ({ targetID }, call) => {
-      const { nodeId, leader } = service.summary();
-      if (leader === 0) throw etcdError('NoLeader');
-      if (leader !== nodeId) throw etcdError('NotLeader');
-      const { members } = await service.members(callOptionsOf(service, call));
-      const target = members.find(({ id }) => BigInt(id) === targetID);
-      if (target === undefined || target.role !== 'voter') throw etcdError('BadLeaderTransferee');
-      if (target.id !== nodeId) await service.moveLeader(target.id, callOptionsOf(service, call));
-      return { header: headers.header() };
-    }),
-    unary('Hash', HashRequest, HashResponse, async (_request, call) => {
-      const hash = await service.hash({ revision: 0, compactRevision: 0 }, callOptionsOf(service, call));
-      return { header: headers.header(), hash: shortHash(hash) };
-    }),
-    unary('HashKV', HashKVRequest, HashKVResponse, async (request, call) => {
-      const revision = Math.max(0, request.revision);
-      const hash = await service.hash({ revision, compactRevision: 0 }, callOptionsOf(service, call));
-      return { header: headers.header(), hash: shortHash(hash), compact_revision: hash.compactRevision };
-    }),
-    unary('Downgrade', DowngradeRequest, DowngradeResponse, () => {
-      throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: there is nothing to downgrade to');
-    }),
-  ];
-}
-
-function alarmMethods({ service }: EtcdContext): UnaryMethod[] {
-  const headers = new ResponseHeaders(service);
-  return [
-    unary('Alarm', AlarmRequest, AlarmResponse, async (request, call) => {
-      const options = callOptionsOf(service, call);
-      const { action, alarm: wanted } = request;
-      const { values } = AlarmAction;
-      if (action === values.GET) {
-        const { revision, alarms } = await service.alarms(options);
-        const matching = alarms.map(alarmOf).filter(({ alarm }) => wanted === 0 || alarm === wanted);
-        return { header: headers.header(revision), alarms: matching };
-      }
-      if (action !== values.ACTIVATE && action !== values.DEACTIVATE) {
-        throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown action on alarms');
-      }
-      const type = toAlarmType(wanted);
-      const member = Number(BigInt.asUintN(53, request.memberID));
-      const change = action === values.ACTIVATE ? 'raise' : 'clear';
-      const changed = await service.changeAlarm(change, { type, member, byNode: false }, options);
-      return { header: headers.header(changed.revision), alarms: changed.alarms.map(alarmOf) };
-    }),
-  ];
 }
 
 function alarmOf({ type, member }: Alarm): ReturnType<typeof AlarmMember.create> {
@@ -144,71 +128,20 @@ function shortHash({ hash }: KeyHash): number {
   return Number.parseInt(hash.slice(0, 8), 16);
 }
 
-function snapshotMethod(context: EtcdContext): StreamMethod {
-  return streaming(
-    'Snapshot',
-    SnapshotRequest,
-    SnapshotResponse,
-    false,
-    (call) => new SnapshotCall(context, call),
-  );
-}
-
 /**
- * etcd's Maintenance.Snapshot: streams a portable snapshot (docs/formats/snapshot.md), followed by the
- * checksum that etcd clients expect.
- *
- * Invariants:
- * - A slow client applies backpressure, so at most one chunk is waiting to be sent.
- * - The snapshot is released when the call ends.
+ * Yields a portable snapshot (docs/formats/snapshot.md), followed by the checksum that etcd clients expect.
+ * Leaving the loop closes the snapshot's file.
  */
-class SnapshotCall implements StreamHandler<object> {
-  readonly #context: EtcdContext;
-  readonly #call: StreamCall<ReturnType<typeof SnapshotResponse.create>>;
-  #closed = false;
-  readonly #turnstile = new BackpressureGate();
-
-  constructor(context: EtcdContext, call: StreamCall<ReturnType<typeof SnapshotResponse.create>>) {
-    this.#context = context;
-    this.#call = call;
-  }
-
-  message(): void {
-    const { service } = this.#context;
-    Promise.resolve(resolveCallOptions(service, this.#call.context))
-      .then((options) => service.snapshot(options))
-      .then((snapshot) => this.#send(snapshot))
-      .then(
-        () => {
-          if (!this.#closed) this.#call.end();
-        },
-        (error: unknown) => {
-          if (!this.#closed) this.#call.end(error);
-        },
-      );
-  }
-
-  onHalfClose(): void {}
-
-  onClose(): void {
-    this.#closed = true;
-    this.#turnstile.open();
-  }
-
-  onDrain(): void {
-    this.#turnstile.open();
-  }
-
-  async #send(snapshot: SnapshotStream): Promise<void> {
-    const { sizeBytes, chunks } = snapshot.withTrailer();
-    const header = new ResponseHeaders(this.#context.service).header(snapshot.revision);
-    let left = sizeBytes;
-    for await (const blob of chunks) {
-      await this.#turnstile.until(() => this.#closed || this.#call.hasRoom);
-      // Leaving the loop closes the snapshot's file.
-      if (this.#closed) return;
-      left -= blob.length;
-      this.#call.send({ header, remaining_bytes: left, blob });
-    }
+async function* snapshotParts(
+  service: Service,
+  call: CallContext,
+): AsyncGenerator<ReturnType<typeof SnapshotResponse.create>> {
+  const snapshot = await service.snapshot(await resolveCallOptions(service, call));
+  const { sizeBytes, chunks } = snapshot.withTrailer();
+  const header = new ResponseHeaders(service).header(snapshot.revision);
+  let left = sizeBytes;
+  for await (const blob of chunks) {
+    left -= blob.length;
+    yield { header, remaining_bytes: left, blob };
   }
 }
