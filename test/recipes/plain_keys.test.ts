@@ -110,4 +110,10 @@ test('the holder loses a lock to the next waiter when a put detaches its entry f
   await until(() => first.signal.aborted);
 });
 
+test('refuses a lock or an election whose name is far longer than a key may be', async () => {
+  const name = base64('n'.repeat(500_000));
+  for (const path of ['lock/lock', 'election/leader'])
+    assert.match((await etcd(path, { name })).message ?? '', /too large|bytes/, path);
+});
+
 test.run();

@@ -45,7 +45,7 @@ interface EntryRead {
 
 /** @param name The user key, without the key space prefix byte. */
 export function queueOf(name: Uint8Array): LockQueue {
-  const start = Uint8Array.of(...storedKey(name), SLASH);
+  const start = Uint8Array.from(Buffer.concat([storedKey(name), Uint8Array.of(SLASH)]));
   const end = Uint8Array.from(start);
   end[end.length - 1] = SLASH + 1;
   return { start, end };
