@@ -1,15 +1,26 @@
 /** A short run of the fuzzer (fuzz.ts). */
 // needs: nats-server
 import * as assert from 'uvu/assert';
+import { KvError } from '../../src/foundation/errors.ts';
+import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { encodeError } from '../../src/wire/error_codec.ts';
+import { frame } from '../api/raw_client.ts';
 import { requireBinaries } from '../binaries.ts';
 import { firstSeed, scaledBudget } from '../budget.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { fuzz, MAX_STALL_MS } from './fuzz.ts';
-import { PROTOCOLS } from './protocols.ts';
+import { errorsAsJson, PROTOCOLS } from './protocols.ts';
 
 const binaries = requireBinaries(['nats-server']);
 const REQUESTS = scaledBudget(2_400);
+
+test('sees an internal error in its own frame, and not in stored data', () => {
+  const error = frame(OPCODE.ERROR, 2, (out) => encodeError(out, new KvError('INTERNAL', 'broken')));
+  const data = frame(OPCODE.RESULT, 3, (out) => void out.raw(error));
+  const received = Buffer.concat([data, frame(OPCODE.STREAM_END, 3, () => {}), error, error.slice(0, 12)]);
+  assert.is(errorsAsJson(received.toString('latin1')), '[{"code":"INTERNAL","message":"broken"}]');
+});
 
 if (binaries !== undefined) {
   test.after(killAll);

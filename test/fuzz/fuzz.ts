@@ -38,10 +38,8 @@ export interface FuzzReport extends Liveness {
 export const MAX_STALL_MS = 1_000;
 const CONNECTIONS = 4;
 const USER = { user: 'fuzzer', password: `${SECRET}-fuzzer` };
-/** The code INTERNAL in an ERROR or STREAM_END frame, a problem, or a NATS header; and gRPC's text for it. */
-const INTERNAL_ERROR =
-  // biome-ignore lint/suspicious/noControlCharactersInRegex: the protocol is binary
-  /[\x82\x84][\x02-\x09]\0\0\0\x01\0[\0-\x03]|"code":"INTERNAL"|Kvorum-Code: INTERNAL|internal error/;
+/** The code INTERNAL in JSON or in a NATS header, and gRPC's text for it. */
+const INTERNAL_ERROR = /"code":"INTERNAL"|Kvorum-Code: INTERNAL|internal error/;
 const LONG_ERROR = /"(detail|message)":"(?:[^"\\\0]|\\u....|\\[^u]){13000}/;
 
 export async function fuzz({

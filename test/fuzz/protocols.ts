@@ -12,9 +12,11 @@ import { OPCODE_BY_CALL } from '../../src/api/nats/call.ts';
 import { ROUTE_BY_CALL } from '../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../src/api/rest/routes.ts';
 import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
+import { ByteReader } from '../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { decodeError } from '../../src/wire/error_codec.ts';
 import { literalBlock, rawFrame, rawPreface, u32 } from '../api/grpc/h2_server.ts';
 import { frame } from '../api/raw_client.ts';
 import { hello } from '../hostile/peer_bytes.ts';
@@ -56,6 +58,8 @@ const KEY_OPCODES = [OPCODE.WRITE, OPCODE.WRITE, OPCODE.GET, OPCODE.RANGE, OPCOD
 const [DATA, HEADERS, CONTINUATION, END_STREAM, END_HEADERS, FRAME_BYTES] = [0, 1, 9, 1, 4, 16_384];
 // biome-ignore lint/suspicious/noControlCharactersInRegex: a RESULT frame for request 1
 const LOGIN_RESULT = /\x81\x01\0\0\0/;
+/** Length, opcode and request id. */
+const FRAME_HEAD_BYTES = 9;
 const KEPT_BYTES = 256 * 1024;
 
 export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) => Promise<string>>> = {
@@ -81,7 +85,7 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
       [inputs.mutateBytes(greeting, 0.03)],
       ...(isStranger(inputs) ? [] : [[login, LOGIN_RESULT] as const]),
       [repeated(all, all.length * copies(inputs, all.length))],
-    ]);
+    ]).then(errorsAsJson);
   },
   rest: (inputs, to) => overHttp(inputs, to, restMessage(inputs, to)),
   gateway(inputs, to) {
@@ -315,6 +319,21 @@ async function exchange(inputs: Inputs, address: string, steps: readonly Step[])
   if (inputs.chance(0.95)) await settled(socket.end(), 10_000, () => false);
   socket.destroy();
   return received;
+}
+
+/** Decodes the errors among the frames of our protocol: a search in the bytes would also match stored data. */
+export function errorsAsJson(received: string): string {
+  const bytes = Buffer.from(received, 'latin1');
+  const errors: object[] = [];
+  for (let at = 0, end = 0; at + 4 <= bytes.length; at = end) {
+    end = at + 4 + bytes.readUInt32LE(at);
+    // The last frame may be cut off, and a stream that ended well has no payload.
+    if (end > bytes.length || end === at + FRAME_HEAD_BYTES) continue;
+    if (bytes[at + 4] !== OPCODE.ERROR && bytes[at + 4] !== OPCODE.STREAM_END) continue;
+    const { code, message } = decodeError(new ByteReader(bytes.subarray(at + FRAME_HEAD_BYTES, end)));
+    errors.push({ code, message });
+  }
+  return JSON.stringify(errors);
 }
 
 /** Resolves when `isDone`, when the socket closes, or after `waitMs`. */
