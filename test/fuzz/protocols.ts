@@ -321,7 +321,7 @@ async function exchange(inputs: Inputs, address: string, steps: readonly Step[])
   return received;
 }
 
-/** Decodes the errors among the frames of our protocol: a search in the bytes would also match stored data. */
+/** Decodes the error frames of our protocol: a search in the bytes would also match stored data. */
 export function errorsAsJson(received: string): string {
   const bytes = Buffer.from(received, 'latin1');
   const errors: object[] = [];

@@ -106,8 +106,8 @@ export abstract class DoorStream {
   }
 
   /**
-   * Writes a frame and charges it to the credit. Returns false if it is too long for the client, or if `write`
-   * threw, which ends the stream.
+   * Writes a frame and charges it to the credit. Returns false if it is too long for the client, or if
+   * `write` threw, which ends the stream.
    */
   protected writeFrame(opcode: number, write: (out: ByteWriter) => void): boolean {
     const { out } = this.output;
