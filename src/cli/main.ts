@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
  * The command `kvorum`. Scripts run `get`, `put` and `del` in loops, so these start without the other
- * commands.
+ * commands. The benchmark case `start command` shows the gain.
  */
 import { hideArguments } from './hidden_arguments.ts';
 
@@ -20,5 +20,4 @@ const name = words.find((word, i) => !GLOBAL_OPTION.test(word) && !VALUE_FOLLOWS
 const program = DATA_COMMANDS.includes(name ?? '')
   ? import('./data_program.ts')
   : import('./full_program.ts');
-// No top-level await: this file is bundled as CommonJS.
-void program.then(({ run }) => run());
+await (await program).run();

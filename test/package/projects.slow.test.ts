@@ -180,15 +180,8 @@ test("the bundles hold none of zod's translations, which `import { z }` would br
   assert.equal(holding('Ongeldige invoer'), []);
 });
 
-test('the installed command runs with its code cache, with one that V8 rejects, and without', async () => {
-  const directory = join(project, 'node_modules', 'kvorum', 'build', 'esm', 'cli');
-  const cache = join(directory, readdirSync(directory).find((name) => name.endsWith('.cache'))!);
-  const help = await tool('kvorum', 'get', '--help');
-  assert.match(help, 'Usage: kvorum get');
-  writeFileSync(cache, 'of another V8');
-  assert.is(await tool('kvorum', 'get', '--help'), help);
-  rmSync(cache);
-  assert.is(await tool('kvorum', 'get', '--help'), help);
+test('the installed command runs both of its programs', async () => {
+  assert.match(await tool('kvorum', 'get', '--help'), 'Usage: kvorum get');
   assert.match(await tool('kvorum', '--help'), 'serve');
 });
 

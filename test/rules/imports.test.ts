@@ -10,13 +10,13 @@ import { importProblem, LAYERS, layerOf, packageProblem } from './layers.ts';
 import { readSources, type SourceFile, sourceFile } from './source_file.ts';
 
 const product = readSources(['src', 'transports']);
-const everything = readSources(['src', 'transports', 'test', 'bench', 'deploy']);
+const everything = readSources(['src', 'transports', 'test', 'bench', 'deploy', 'scripts']);
 const ROOTS = ['src/index.ts', 'src/client.ts', 'src/otel.ts', 'src/sim.ts', 'src/cli/', 'src/sim/'];
 /** Entry points of worker threads. They are loaded by URL, not imported. */
 const WORKERS = ['src/api/threads/reader_worker.ts', 'src/storage/tables/jobs/job_worker.ts'];
-/** Entry points of the dashboard development tools. */
-const DASHBOARD_PROGRAMS = ['deploy/grafana/source/main.ts', 'deploy/grafana/picture/main.ts'];
-const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...DASHBOARD_PROGRAMS, 'test/', 'bench/'];
+/** Entry points of the development tools. */
+const TOOLS = ['deploy/grafana/source/main.ts', 'deploy/grafana/picture/main.ts', 'scripts/build.ts'];
+const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...TOOLS, 'test/', 'bench/'];
 
 const sample = (files: Record<string, string>): SourceFile[] =>
   Object.entries(files).map(([path, text]) => sourceFile(path, text));

@@ -359,6 +359,7 @@ export const LAYERS: readonly Layer[] = [
     // Formats numbers and text for SVG.
     mayImport: ['bench/engine/chart.ts'],
   },
+  { name: 'build', paths: ['scripts/'], mayImport: [], packages: ['assemblyscript', 'esbuild'] },
   { name: 'tests', paths: ['test/'], mayImport: 'everything', packages: 'everything' },
   { name: 'benchmarks', paths: ['bench/'], mayImport: 'everything', packages: 'everything' },
 ];

@@ -34,7 +34,7 @@ function assertAllows(rule: Rule, path: string, samples: readonly string[]): voi
 }
 
 test('TypeScript sources keep every rule', () => {
-  const problems = readSources(['src', 'transports', 'test', 'bench', 'deploy']).flatMap((file) =>
+  const problems = readSources(['src', 'transports', 'test', 'bench', 'deploy', 'scripts']).flatMap((file) =>
     SOURCE_RULES.flatMap((rule) => rule(file)),
   );
   assert.equal(problems, []);

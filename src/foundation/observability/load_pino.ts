@@ -1,5 +1,5 @@
 /**
- * Returns pino's exports. Most programs never log through pino, so assembly/entries.js replaces this file
+ * Returns pino's exports. Most programs never log through pino, so scripts/bundles.ts replaces this file
  * with one that requires it on the first call.
  */
 import { pino } from 'pino';

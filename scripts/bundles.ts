@@ -1,0 +1,173 @@
+/**
+ * Bundles the compiled sources: the worker threads, the package's entry points and the `kvorum` command.
+ * Node takes longer to resolve hundreds of modules than to run them. The bundles include zod, which has
+ * eighty files.
+ */
+import { chmodSync, rmSync, writeFileSync } from 'node:fs';
+import { basename } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { type BuildOptions, build, type Plugin } from 'esbuild';
+import { filesBelow, type Step } from './step.ts';
+
+const THREADS = ['build/src/storage/tables/jobs/job_worker', 'build/src/api/threads/reader_worker'];
+const ENTRIES = ['index', 'client', 'otel', 'readers'];
+const COMMAND_FOLDER = 'build/esm/cli';
+
+/** Neither pino nor the NATS library can be bundled into an ES module. Programs bring OpenTelemetry's API. */
+const EXTERNAL = ['pino', '@nats-io/transport-node', '@opentelemetry/api'];
+const OPTIONS = {
+  bundle: true,
+  platform: 'node',
+  target: 'node20',
+  external: EXTERNAL,
+  legalComments: 'inline',
+  logLevel: 'warning',
+  metafile: true,
+} as const satisfies BuildOptions;
+
+/** Node compiles a whole file at once, and minifying halves the time that takes. */
+const MINIFIED: BuildOptions = { minifyWhitespace: true, minifySyntax: true };
+const COMMON_JS: BuildOptions = {
+  ...MINIFIED,
+  format: 'cjs',
+  // The banner precedes esbuild's own "use strict", which then has no effect.
+  banner: { js: "'use strict'; const moduleUrl = require('node:url').pathToFileURL(__filename).href;" },
+  define: { 'import.meta.url': 'moduleUrl' },
+};
+
+const inputs = (): string[] => ['scripts/bundles.ts', 'package.json', 'node_modules/esbuild/package.json'];
+
+/** Writes the bundles, and resolves to the files that went into them. */
+async function bundle(...bundles: BuildOptions[]): Promise<string[]> {
+  const results = await Promise.all(bundles.map((one) => build({ ...OPTIONS, ...one, metafile: true })));
+  return results.flatMap(({ metafile }) => Object.keys(metafile.inputs));
+}
+
+/** Returns a plugin that bundles `contents` in place of the module with this file name. */
+const replaceModule = (fileName: string, contents: string): Plugin => ({
+  name: `replace ${fileName}`,
+  setup: (build) =>
+    build.onLoad({ filter: new RegExp(`${fileName}$`) }, ({ path }) =>
+      basename(path) === fileName ? { contents } : undefined,
+    ),
+});
+
+/** Chunks are named by their content, so a new build does not overwrite the old ones. */
+function removeOutputs(step: Step): void {
+  for (const path of step.outputs()) rmSync(path);
+}
+
+/**
+ * Bundles each worker thread into a string in NAME_code.js, next to the compiled worker. Bundled applications
+ * start their threads from that string.
+ */
+export const threads: Step = {
+  name: 'threads',
+  inputs,
+  outputs: () => THREADS.map((thread) => `${thread}_code.js`),
+  async run() {
+    const imported: string[] = [];
+    for (const thread of THREADS) {
+      const { outputFiles, metafile } = await build({
+        ...OPTIONS,
+        entryPoints: [`${thread}.js`],
+        minify: true,
+        keepNames: true,
+        write: false,
+        // A worker started from a string is a script, not a module, and can resolve no package.
+        format: 'cjs',
+        external: [],
+        define: { 'import.meta.url': 'undefined' },
+      });
+      writeFileSync(`${thread}_code.js`, `export const code = ${JSON.stringify(outputFiles[0]!.text)};\n`);
+      imported.push(...Object.keys(metafile.inputs));
+    }
+    return imported;
+  },
+};
+
+/**
+ * Builds build/esm/ for `import` and build/commonjs/ for `require`.
+ *
+ * pino is required on first use. Only CommonJS can do that in a way that bundlers follow. A bundle that is
+ * an ES module cannot require an external pino, so `imports` in package.json gives bundlers a static import.
+ */
+export const entryPoints: Step = {
+  name: 'entry_points',
+  inputs,
+  outputs: () =>
+    ['build/esm', 'build/commonjs']
+      .flatMap(filesBelow)
+      .filter((path) => !path.startsWith(`${COMMAND_FOLDER}/`)),
+  async run() {
+    removeOutputs(entryPoints);
+    const entries = ENTRIES.map((entry) => ({ in: `build/src/${entry}.js`, out: entry }));
+    // The pino logger is a separate module, so bundlers can drop it and pino when unused.
+    const logger = { in: 'build/src/foundation/observability/pino_logger.js', out: 'pino_logger' };
+    const imported = await bundle(
+      {
+        entryPoints: [...entries, logger],
+        external: [...EXTERNAL, '#load_pino'],
+        plugins: [replaceModule('load_pino.js', "export { loadPino } from '#load_pino';")],
+        outdir: 'build/esm',
+        format: 'esm',
+        splitting: true,
+      },
+      {
+        ...COMMON_JS,
+        entryPoints: entries,
+        plugins: [replaceModule('load_pino.js', "export const loadPino = () => require('pino');")],
+        outdir: 'build/commonjs',
+        outExtension: { '.js': '.cjs' },
+      },
+    );
+    writeFileSync('build/esm/load_pino.cjs', "exports.loadPino = () => require('pino');\n");
+    for (const entry of ENTRIES) await declareCommonJsTypes(entry);
+    return imported;
+  },
+};
+
+async function declareCommonJsTypes(entry: string): Promise<void> {
+  const values: Record<string, unknown> = await import(pathToFileURL(`build/esm/${entry}.js`).href);
+  const source = `'../src/${entry}.js' with { 'resolution-mode': 'import' }`;
+  const declared = Object.entries(values).flatMap(([name, value]) => [
+    `export declare const ${name}: typeof module.${name};`,
+    // A class also needs a type export.
+    ...(/^class\b/.test(String(value)) ? [`export type ${name} = module.${name};`] : []),
+  ]);
+  const lines = [`import type * as module from ${source};`, `export type * from ${source};`, ...declared];
+  writeFileSync(`build/commonjs/${entry}.d.cts`, `${lines.join('\n')}\n`);
+}
+
+/**
+ * Builds the `kvorum` command. main.js chooses one of two programs. They are bundled separately, because
+ * shared chunks would cut the small program into dozens of files.
+ */
+export const command: Step = {
+  name: 'command',
+  inputs,
+  outputs: () => filesBelow(COMMAND_FOLDER),
+  async run() {
+    removeOutputs(command);
+    const programs = ['./data_program.js', './full_program.js'];
+    const imported = await bundle(
+      ...['./main.js', ...programs].map(
+        (entry): BuildOptions => ({
+          ...MINIFIED,
+          entryPoints: [`build/src/cli/${entry}`],
+          external: [...EXTERNAL, 'cli-progress', 'jsonc-parser', 'yaml', ...programs],
+          outdir: COMMAND_FOLDER,
+          chunkNames: `${basename(entry, '.js')}-[name]-[hash]`,
+          format: 'esm',
+          splitting: true,
+          // commander is CommonJS and requires Node's modules.
+          banner: {
+            js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);",
+          },
+        }),
+      ),
+    );
+    for (const main of ['build/src/cli/main.js', `${COMMAND_FOLDER}/main.js`]) chmodSync(main, 0o755);
+    return imported;
+  },
+};

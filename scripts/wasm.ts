@@ -1,0 +1,38 @@
+/**
+ * Compiles assembly/ to build/wasm/: `kvorum.wasm` (optimised) and `kvorum.debug.wasm` (with assertions). The
+ * optimised build is also embedded in a JavaScript module, which the engine loads. Both builds import a
+ * shared memory, so that a memtable owns its memory and worker threads can read it.
+ */
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { filesBelow, type Step } from './step.ts';
+
+const RELEASE = 'build/wasm/kvorum.wasm';
+const DEBUG = 'build/wasm/kvorum.debug.wasm';
+const EMBEDDED = 'build/src/storage/wasm_code.js';
+
+const FLAGS = [
+  ...['--runtime', 'stub', '--enable', 'simd,bulk-memory,threads'],
+  ...['--importMemory', '--sharedMemory', '--noExportMemory'],
+  ...['--initialMemory', '1', '--maximumMemory', '65536'],
+];
+
+export const wasm: Step = {
+  name: 'wasm',
+  inputs: () => ['scripts/wasm.ts', 'node_modules/assemblyscript/package.json', ...filesBelow('assembly')],
+  outputs: () => [RELEASE, DEBUG, EMBEDDED],
+  async run() {
+    await compile(RELEASE, '-O3', '--noAssert', '--converge');
+    await compile(DEBUG, '--debug');
+    mkdirSync(dirname(EMBEDDED), { recursive: true });
+    writeFileSync(EMBEDDED, `export const code = '${readFileSync(RELEASE, 'base64')}';\n`);
+    return [];
+  },
+};
+
+async function compile(output: string, ...flags: string[]): Promise<void> {
+  // Loading the compiler takes longer than a build that has nothing to do.
+  const asc = await import('assemblyscript/asc');
+  const { error, stderr } = await asc.main(['assembly/index.ts', '--outFile', output, ...FLAGS, ...flags]);
+  if (error) throw new Error(`asc failed: ${error.message}\n${stderr.toString()}`);
+}

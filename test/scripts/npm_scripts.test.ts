@@ -1,0 +1,35 @@
+/** Tests that the scripts of package.json run the present sources. */
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { projectRoot } from '../rules/source_file.ts';
+import { test } from '../suite.ts';
+
+const { scripts }: { scripts: Record<string, string> } = JSON.parse(
+  readFileSync(join(projectRoot, 'package.json'), 'utf8'),
+);
+const BUILD = 'npm run --silent build';
+
+/** The compiled programs that the scripts run, without `build/` and the extension. */
+const programs = Object.entries(scripts).flatMap(([name, line]) =>
+  [...line.matchAll(/\bbuild\/(\S+)\.js\b/g)].map(([, path]) => ({ name, path })),
+);
+
+test('a script builds first when it runs a compiled program', () => {
+  assert.ok(programs.some(({ name }) => name === 'test'));
+  assert.equal(
+    programs.filter(({ name }) => scripts[`pre${name}`] !== BUILD),
+    [],
+  );
+});
+
+test('every program that a script runs has a source and is compiled', () => {
+  const isBuilt = (path?: string): boolean =>
+    [`${path}.ts`, `build/${path}.js`].every((file) => existsSync(join(projectRoot, file)));
+  assert.equal(
+    programs.filter(({ path }) => !isBuilt(path)),
+    [],
+  );
+});
+
+test.run();

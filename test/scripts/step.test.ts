@@ -1,0 +1,90 @@
+/** Tests the build's cache and its removal of stale outputs, in a temporary project. */
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { filesBelow, runIfChanged, type Step } from '../../scripts/step.ts';
+import { removeStaleOutputs } from '../../scripts/typescript.ts';
+import { test } from '../suite.ts';
+
+const start = process.cwd();
+
+function write(path: string, content = ''): void {
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, content);
+}
+
+const copy: Step = {
+  name: 'copy',
+  inputs: () => filesBelow('src'),
+  outputs: () => ['build/copy'],
+  async run() {
+    write('build/copy', readFileSync('src/a', 'utf8'));
+    return ['imported'];
+  },
+};
+
+test.before.each(() => {
+  process.chdir(mkdtempSync(join(tmpdir(), 'kvorum-build-')));
+  write('src/a', 'one');
+  write('imported', 'one');
+});
+
+test.after.each(() => {
+  const project = process.cwd();
+  process.chdir(start);
+  rmSync(project, { recursive: true });
+});
+
+test('skips a step when only other files or modification times have changed', async () => {
+  assert.is(await runIfChanged(copy), true);
+  write('other');
+  utimesSync('src/a', 1, 1);
+  assert.is(await runIfChanged(copy), false);
+});
+
+test('runs a step once when an input, an import or an output has changed', async () => {
+  await runIfChanged(copy);
+  const changes = [
+    () => write('src/a', 'two'),
+    () => write('src/deep/b'),
+    () => rmSync('src/deep/b'),
+    () => write('imported', 'two'),
+    () => write('build/copy', 'six'),
+    () => rmSync('build/copy'),
+  ];
+  for (const change of changes) {
+    change();
+    assert.equal([await runIfChanged(copy), await runIfChanged(copy)], [true, false], String(change));
+  }
+});
+
+test('runs a step again when its last run failed', async () => {
+  await runIfChanged(copy);
+  write('src/a', 'two');
+  const failing: Step = { ...copy, run: () => Promise.reject(new Error('broken')) };
+  assert.is(await runIfChanged(failing).catch(String), 'Error: broken');
+  write('src/a', 'one');
+  assert.is(await runIfChanged(copy), true);
+});
+
+test('runs a step again when an input was edited during its run', async () => {
+  await runIfChanged({ ...copy, run: () => copy.run().finally(() => write('src/a', 'two')) });
+  assert.is(await runIfChanged(copy), true);
+});
+
+test('removes the outputs of a source when it is gone, and keeps generated modules', () => {
+  write('tsconfig.json', '{ "include": ["src", "test", "absent"] }');
+  for (const source of ['src/kept.ts', 'src/wasm_code.d.ts']) write(source);
+  const kept = ['src/kept.d.ts', 'src/kept.js', 'src/kept.js.map', 'src/wasm_code.js', 'wasm/kvorum.wasm'];
+  const stale = ['src/gone.js', 'src/gone.d.ts', 'src/moved/kept.js', 'test/gone.test.js'];
+  for (const path of [...kept, ...stale]) write(`build/${path}`);
+  removeStaleOutputs();
+  assert.equal(
+    filesBelow('build').sort(),
+    kept.map((path) => `build/${path}`),
+  );
+  assert.not.ok(existsSync('build/src/moved'));
+});
+
+test.run();
