@@ -1,10 +1,20 @@
 /** Runs a dedicated Prometheus process for the duration of a test and queries it over HTTP. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { PrometheusClient, type Sample } from '../../deploy/grafana/picture/prometheus_client.ts';
 import { temporaryDirectory, whenTestEnds } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
+
+type Labels = Readonly<Record<string, string>>;
+
+interface Sample {
+  readonly labels: Labels;
+  readonly value: number;
+}
+
+type ApiResponse<Data> =
+  | { readonly status: 'success'; readonly data: Data }
+  | { readonly status: 'error'; readonly error: string };
 
 export interface RuleState {
   readonly name: string;
@@ -12,15 +22,15 @@ export interface RuleState {
   readonly health: string;
   readonly lastError?: string;
   readonly state?: 'inactive' | 'pending' | 'firing';
-  readonly alerts?: readonly { readonly labels: Readonly<Record<string, string>> }[];
+  readonly alerts?: readonly { readonly labels: Labels }[];
 }
 
 export class Prometheus {
-  readonly client: PrometheusClient;
+  readonly #address: string;
   readonly #child: ChildProcess;
 
   private constructor(address: string, child: ChildProcess) {
-    this.client = new PrometheusClient(address);
+    this.#address = address;
     this.#child = child;
   }
 
@@ -47,12 +57,24 @@ export class Prometheus {
 
   /** Runs an instant query and drops non-finite samples. */
   async query(expr: string): Promise<Sample[]> {
-    return (await this.client.query(expr)).filter(({ value }) => Number.isFinite(value));
+    const { result } = await this.#get<{ result: { metric: Labels; value: [number, string] }[] }>('query', {
+      query: expr,
+    });
+    return result
+      .map(({ metric, value }) => ({ labels: metric, value: Number(value[1]) }))
+      .filter(({ value }) => Number.isFinite(value));
   }
 
   async rules(): Promise<RuleState[]> {
-    const { groups } = await this.client.get<{ groups: { rules: RuleState[] }[] }>('rules');
+    const { groups } = await this.#get<{ groups: { rules: RuleState[] }[] }>('rules');
     return groups.flatMap(({ rules }) => rules);
+  }
+
+  async #get<Data>(path: string, parameters: Labels = {}): Promise<Data> {
+    const url = `${this.#address}/api/v1/${path}?${new URLSearchParams(parameters)}`;
+    const response = (await (await fetch(url)).json()) as ApiResponse<Data>;
+    if (response.status === 'success') return response.data;
+    throw new Error(`Prometheus does not answer ${parameters['query'] ?? path}: ${response.error}`);
   }
 
   async stop(): Promise<void> {

@@ -5,7 +5,6 @@
 // needs: prometheus
 // waits: for scrapes and for the windows of rules
 import * as assert from 'uvu/assert';
-import { substituteVariables } from '../../deploy/grafana/picture/dashboard_file.ts';
 import { DASHBOARDS } from '../../deploy/grafana/source/all_dashboards.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll } from '../end_to_end/processes.ts';
@@ -14,6 +13,14 @@ import { eventually } from '../waiting.ts';
 import { ETCD_OPEN_WATCHES, ETCD_QUERIES, ETCD_RULES } from './etcd_rules.ts';
 import { MonitoredCluster } from './monitored_cluster.ts';
 import type { Prometheus, RuleState } from './prometheus.ts';
+
+/** Substitutes dashboard variables as Grafana does with all clusters and nodes selected. */
+const substituteVariables = (expr: string): string =>
+  expr
+    .replaceAll('$__rate_interval', '10s')
+    .replaceAll('$cluster', '.*')
+    .replaceAll('$job', 'kvorum-etcd')
+    .replaceAll('$instance', '.*');
 
 /** Metrics whose panels are empty in a healthy cluster. */
 const EMPTY_WHEN_HEALTHY: readonly string[] = ['kvorum_storage_write_limit_bytes_per_second'];
@@ -85,7 +92,7 @@ if (binaries !== undefined) {
 
   test('every query of every panel gives data', async () => {
     const queries = DASHBOARDS.flatMap(({ rows }) => rows.flatMap(({ panels }) => panels)).flatMap((panel) =>
-      panel.queries.map(({ expr }) => substituteVariables(expr, 'kvorum-etcd', '10s')),
+      panel.queries.map(({ expr }) => substituteVariables(expr)),
     );
     const mayBeEmpty = (query: string): boolean =>
       EMPTY_WHEN_HEALTHY.some((metric) => query.includes(metric));

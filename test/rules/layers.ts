@@ -353,12 +353,7 @@ export const LAYERS: readonly Layer[] = [
     mayImport: 'everything',
     packages: 'everything',
   },
-  {
-    name: 'dashboards',
-    paths: ['deploy/'],
-    // Formats numbers and text for SVG.
-    mayImport: ['bench/engine/chart.ts'],
-  },
+  { name: 'dashboards', paths: ['deploy/'], mayImport: [] },
   { name: 'build', paths: ['scripts/'], mayImport: [], packages: ['assemblyscript', 'esbuild'] },
   { name: 'tests', paths: ['test/'], mayImport: 'everything', packages: 'everything' },
   { name: 'benchmarks', paths: ['bench/'], mayImport: 'everything', packages: 'everything' },
