@@ -29,13 +29,7 @@ const lint: Step = {
     '.',
   ],
 };
-const imports: Step = {
-  name: 'import rules',
-  command: [
-    'node_modules/dependency-cruiser/bin/dependency-cruise.mjs',
-    ...['--config', '.dependency-cruiser.cjs', 'build/src', 'build/transports'],
-  ],
-};
+const imports: Step = { name: 'import rules', command: ['build/test/run.js', '--quick', 'rules/imports'] };
 const quickTests: Step = { name: 'quick tests', command: ['build/test/run.js', '--quick'] };
 
 interface Outcome {

@@ -2,7 +2,8 @@
  * Checks the imports of the sources, type imports included: layers, packages, cycles, and unused files and
  * folders. Each check returns its violations as text.
  */
-import { importProblem, layerOf, packageProblem } from './layers.ts';
+import { isBuiltin } from 'node:module';
+import { importProblem, layerOf, packageOf, packageProblem } from './layers.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
 /** Returns imports that the layer table forbids, and relative imports of missing files. */
@@ -27,6 +28,24 @@ export function layerProblems(files: readonly SourceFile[]): string[] {
     }
   }
   return problems;
+}
+
+/**
+ * Returns the imports of `product` that would fail once the package is installed. This also binds the layers
+ * that may import everything.
+ * @param packages The packages that an installation has.
+ */
+export function unshippedImports(product: readonly SourceFile[], packages: readonly string[]): string[] {
+  return product.flatMap(({ path, imports }) =>
+    imports.flatMap(({ specifier, line }) => {
+      const target = resolveImport(path, specifier);
+      const isShipped =
+        target === undefined
+          ? isBuiltin(specifier) || packages.includes(packageOf(specifier))
+          : /^(src|transports)\//.test(target);
+      return isShipped ? [] : [`${path}:${line}: imports ${specifier}, which an installation lacks`];
+    }),
+  );
 }
 
 function edgesOf(files: readonly SourceFile[]): Map<string, string[]> {

@@ -1,13 +1,18 @@
-/**
- * Tests that the sources respect the layering, and that each check flags a violating sample. Unlike
- * dependency-cruiser, which sees only built JavaScript, this covers type imports.
- */
-
+/** Tests that the sources respect the layering, and that each check flags a violating sample. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { cycles, folderCycles, layerProblems, orphans, unreachableFolders } from './import_rules.ts';
+import {
+  cycles,
+  folderCycles,
+  layerProblems,
+  orphans,
+  unreachableFolders,
+  unshippedImports,
+} from './import_rules.ts';
 import { importProblem, LAYERS, layerOf, packageProblem } from './layers.ts';
-import { readSources, type SourceFile, sourceFile } from './source_file.ts';
+import { projectRoot, readSources, type SourceFile, sourceFile } from './source_file.ts';
 
 const product = readSources(['src', 'transports']);
 const everything = readSources(['src', 'transports', 'test', 'bench', 'deploy', 'scripts']);
@@ -23,6 +28,26 @@ const sample = (files: Record<string, string>): SourceFile[] =>
 
 test('every import is one that its layer may make', () => {
   assert.equal(layerProblems(everything), []);
+});
+
+test('the product imports no tests and no development packages', () => {
+  const manifest: Record<string, object> = JSON.parse(
+    readFileSync(join(projectRoot, 'package.json'), 'utf8'),
+  );
+  const packages = ['dependencies', 'optionalDependencies', 'peerDependencies'].flatMap((field) =>
+    Object.keys(manifest[field]!),
+  );
+  assert.equal(unshippedImports(product, packages), []);
+});
+
+test('finds an import that an installation lacks when the layer may import everything', () => {
+  const shipped = ['../../transports/tcp.ts', 'node:fs', 'zod/mini'];
+  const lacking = ['../../test/x.ts', '../../bench/x.ts', 'uvu/assert', 'node:gone'];
+  const text = [...lacking, ...shipped].map((specifier) => `import '${specifier}';`).join('\n');
+  assert.equal(
+    unshippedImports(sample({ 'src/cli/a.ts': text }), ['zod']),
+    lacking.map((one, i) => `src/cli/a.ts:${i + 1}: imports ${one}, which an installation lacks`),
+  );
 });
 
 test('no import cycles, type imports included', () => {

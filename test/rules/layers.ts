@@ -1,6 +1,6 @@
 /**
- * Defines the allowed imports between folders. `.dependency-cruiser.cjs` applies this table to the built
- * JavaScript. imports.test.ts applies it to the sources, type imports included.
+ * Defines the allowed imports between folders. imports.test.ts applies this table to the sources, type
+ * imports included.
  *
  * Paths are source paths relative to the project root. A path that ends in `/` matches everything below it,
  * and any other path matches one file. Files of the same layer may always import each other. The most
@@ -393,6 +393,9 @@ export function importProblem(from: string, to: string, typeOnly: boolean): stri
   return `${from}: ${layer.name} may not import ${to}`;
 }
 
+export const packageOf = (specifier: string): string =>
+  specifier.split('/', specifier.startsWith('@') ? 2 : 1).join('/');
+
 /**
  * Returns the reason why `from` may not import an npm package or `node:` module, or undefined if the import
  * is allowed.
@@ -404,6 +407,6 @@ export function packageProblem(from: string, specifier: string): string | undefi
     return layer.pure ? `${from}: ${layer.name} is pure and may not import ${specifier}` : undefined;
   }
   if (layer.packages === 'everything') return undefined;
-  const name = specifier.split('/', specifier.startsWith('@') ? 2 : 1).join('/');
+  const name = packageOf(specifier);
   return layer.packages?.includes(name) ? undefined : `${from}: ${layer.name} may not import package ${name}`;
 }
