@@ -10,7 +10,6 @@
 import { KvError } from '../foundation/errors.ts';
 import type { StoredRecord } from '../foundation/record.ts';
 import type { CommandResult, Operation } from '../kv/model/command.ts';
-import { encodePut } from '../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';
 import { AuthAdmin } from './auth_admin.ts';
@@ -43,7 +42,6 @@ import { StoreCore, type StoreOptions } from './store_core.ts';
 import { LeaseClient } from './store_leases.ts';
 import { scanEntries, watchEvents } from './store_streams.ts';
 import type { StoreAuth } from './types/auth_types.ts';
-import { NEEDS_ASYNC_READ } from './types/channel.ts';
 import type { StoreLeases } from './types/lease_types.ts';
 import type { ContendOptions, Election, Lock } from './types/lock_types.ts';
 import type { StoreMaintenance } from './types/maintenance_types.ts';
@@ -112,13 +110,12 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   get(key: Key, input: ReadCallOptions = NO_OPTIONS, extra?: unknown): Promise<Out | undefined> {
     const { core, form } = this;
     try {
-      if (input === NO_OPTIONS && extra === undefined && core.channel.valueAtOnce !== undefined) {
+      if (input === NO_OPTIONS && extra === undefined && core.channel.getValue !== undefined) {
         core.checkOpen();
         const stored = core.keyBuffer.storedKey(key, core.limits.maxKeyBytes);
-        const value = core.channel.valueAtOnce(stored);
-        if (value !== NEEDS_ASYNC_READ) {
-          return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value, stored));
-        }
+        const value = core.channel.getValue(stored);
+        if (value instanceof Promise) return this.decodeWhenRead(value, stored);
+        return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value, stored));
       }
       const options = this.checked(OPTIONS.get, input, extra);
       const response = core.channel.get(this.getRequest(key, options), options);
@@ -127,6 +124,15 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  private async decodeWhenRead(
+    read: Promise<Uint8Array | undefined>,
+    stored: Uint8Array,
+  ): Promise<Out | undefined> {
+    this.core.keyBuffer.detach();
+    const value = await read;
+    return value === undefined ? undefined : this.form.decode(value, stored);
   }
 
   async getEntry(
@@ -153,13 +159,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       checkValue(encoded, core.limits.maxValueBytes);
       const ttlMs = checkTtl(options.ttlMs);
       if (options.lease !== undefined) return this.putLeased(key, value, options);
-      const done = core.channel.putAtOnce?.(key, encoded, ttlMs, options);
-      if (done !== undefined) {
-        return done instanceof Promise
-          ? done.then(this.toPutResult)
-          : Promise.resolve(this.toPutResult(done));
-      }
-      const written = core.channel.write(encodePut(key, encoded, ttlMs, 0, 0, 0), options);
+      const written = core.put(key, encoded, ttlMs, options);
       return written instanceof Promise
         ? written.then(this.toPutResult)
         : Promise.resolve(this.toPutResult(written));

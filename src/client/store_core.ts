@@ -1,10 +1,20 @@
 /** The state that a store shares with its views for other codecs: channel, limits and last seen revision. */
+
 import { KvError } from '../foundation/errors.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
+import { REQUEST_SLAB_BYTES, Slab } from '../foundation/slab.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
-import { encodeCommand, estimateCommandBytes, writeCommand } from '../wire/commands/command_codec.ts';
+import {
+  decodeCommand,
+  encodeCommand,
+  estimateCommandBytes,
+  plainPutBytes,
+  textBytes,
+  writeCommand,
+  writePlainPut,
+} from '../wire/commands/command_codec.ts';
 import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_buffer.ts';
 import type { StoreLimits } from './requests/operations.ts';
@@ -22,6 +32,17 @@ export interface StoreOptions extends SessionOptions {
   readonly limits: StoreLimits;
 }
 
+/** The memory of a put. The next put overwrites it if the channel has finished this one within the call. */
+interface PutBuffer {
+  readonly memory: Uint8Array;
+  /** The start of `memory`, which holds the command. */
+  readonly bytes: Uint8Array;
+  readonly keyBytes: number;
+  readonly ttlMs: number;
+  /** Consists of views of `bytes`, so it also describes a later put with the same sizes and TTL. */
+  decoded: Command | undefined;
+}
+
 export class StoreCore {
   readonly channel: Channel;
   readonly limits: StoreLimits;
@@ -36,6 +57,8 @@ export class StoreCore {
   private readonly isRemote: boolean;
   private closing: Promise<void> | undefined;
   private spareWriter: ByteWriter | undefined;
+  private readonly putSlab = new Slab(REQUEST_SLAB_BYTES);
+  private sparePut: PutBuffer | undefined;
 
   constructor(options: StoreOptions) {
     this.channel = withSessions(options.channel, options);
@@ -63,6 +86,35 @@ export class StoreCore {
     if (!(result instanceof Promise)) this.spareWriter = writer;
     else if (writer.sizeBytes >= MIN_AWAITED_BUFFER_BYTES) return this.reuseAfter(result, writer);
     return result;
+  }
+
+  /** Writes a put without a lease, encoded straight from the caller's key and value. */
+  put(
+    key: Uint8Array | string,
+    value: Uint8Array | string,
+    ttlMs: number,
+    options: CallOptions,
+  ): MaybePromise<CommandResult> {
+    const keyBytes = textBytes(key) + 1;
+    const valueBytes = textBytes(value);
+    const buffer = this.takePutBuffer(plainPutBytes(keyBytes, valueBytes, ttlMs), keyBytes, ttlMs);
+    writePlainPut(buffer.bytes, 0, key, keyBytes, value, valueBytes, ttlMs);
+    const result = this.channel.write(buffer.bytes, options, buffer.decoded);
+    if (!(result instanceof Promise)) this.sparePut = buffer;
+    return result;
+  }
+
+  private takePutBuffer(size: number, keyBytes: number, ttlMs: number): PutBuffer {
+    const spare = this.sparePut;
+    this.sparePut = undefined;
+    if (spare?.bytes.length === size && spare.keyBytes === keyBytes && spare.ttlMs === ttlMs) {
+      spare.decoded ??= decodeCommand(spare.bytes);
+      return spare;
+    }
+    const memory =
+      spare !== undefined && spare.memory.length >= size ? spare.memory : this.putSlab.allocate(size);
+    const bytes = memory.length === size ? memory : memory.subarray(0, size);
+    return { memory, bytes, keyBytes, ttlMs, decoded: undefined };
   }
 
   /** A write that is pending, or has timed out or been cancelled, may still read its buffer. */

@@ -183,13 +183,16 @@ export class KvorumNode {
       ...{ rpc: this.#rpc, forwarding: this.#forwarding, membership: this.#membership },
       ...{ pinnedRevisions, pendingInstall, diskReserve: this.#diskReserve },
       checkOpen: () => this.#checkOpen(),
-      write: (command, callOptions) => this.service.write(command, callOptions),
+      write: async (command, callOptions) => this.service.write(command, callOptions),
     });
     this.#maintenanceDuties = maintenanceDuties;
     this.service = new KvService({
       ...replication,
       config,
-      singleNodeWriter: new SingleNodeWriter({ ...replication, ...storage, clock: ports.clock }),
+      writer:
+        options.batching === 'turn' && storage.log.supportsSyncAppend
+          ? new SingleNodeWriter({ ...replication, log: storage.log })
+          : replication.readyLoop,
       engine,
       stateMachine,
       forwarding: this.#forwarding,

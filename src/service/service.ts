@@ -6,7 +6,7 @@
  * `requestTimeoutMs`.
  */
 
-import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
+import type { MaybePromise } from '../foundation/record.ts';
 import type { Alarm, AlarmCommand, Command, CommandResult, QuotaLimits } from '../kv/model/command.ts';
 import type { QuotaState } from '../kv/quotas.ts';
 import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
@@ -83,6 +83,8 @@ export interface CallOptions {
   readonly checkLockout?: (() => void) | undefined;
   /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
   readonly moreFollow?: boolean | undefined;
+  /** A write's decoded command refers to buffers that may change as soon as the call returns. */
+  readonly borrowed?: boolean | undefined;
   /**
    * Set by the node for a slow or traced write. Each call that needs its own timings must have its own
    * options object.
@@ -223,42 +225,14 @@ export interface WatchHandle {
   progress(): boolean;
 }
 
-/**
- * Synchronous fast paths for callers in the same process. Such callers own the store, so a call without an
- * identity has full access.
- */
+/** The service for callers in the same process, which own the store. */
 export interface LocalService extends Service {
   /**
-   * Puts a user key (without the key space byte) that was already checked against the limits. Strings are
-   * encoded as UTF-8. Returns undefined if the caller must fall back to `write`.
+   * A linearizable `get` with full access, without a request or a response object. The caller owns the value.
+   * It may reuse `key` once the value is available, but not while a promise is pending.
    * @throws KvError
    */
-  putAtOnce(
-    key: Uint8Array | string,
-    value: Uint8Array | string,
-    ttlMs: number,
-    options?: CallOptions,
-  ): MaybePromise<CommandResult> | undefined;
-  /**
-   * Like `write`, but may complete synchronously, in which case the caller may reuse the `command` buffer
-   * immediately.
-   * @param decoded The decoded command, if available. It is used only during the call.
-   * @throws KvError
-   */
-  writeAtOnce(command: Uint8Array, options?: CallOptions, decoded?: Command): MaybePromise<CommandResult>;
-  /**
-   * Executes commands in order, synchronously, and returns their results. Keeps no reference to their bytes.
-   * Returns undefined, with no effect, if the caller must fall back to `write` for each.
-   * @throws KvError, which applies to all of them
-   */
-  writeAllAtOnce(commands: readonly Uint8Array[]): readonly CommandResult[] | undefined;
-  /**
-   * Returns true if calling `latest` in the same event loop turn is a linearizable read.
-   * @throws KvError
-   */
-  readsAtOnce(): boolean;
-  /** Returns the newest live version of a stored key on this node. The value is a copy. */
-  latest(key: Uint8Array): MaybePromise<StoredRecord | undefined>;
+  getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined>;
 }
 
 /** A snapshot streamed in chunks (docs/formats/snapshot.md). */
@@ -278,11 +252,12 @@ export interface SnapshotStream {
 export interface Service {
   readonly auth: AuthService;
   /**
-   * Submits an encoded client command (see `checkClientCommand`) and resolves with its result once applied. A
-   * command that the state machine rejects yields a `FailedResult`. `decoded` is `decodeCommand(command)`, if
-   * the caller has it.
+   * Submits an encoded client command (see `checkClientCommand`) and returns its result once applied. A
+   * command that the state machine rejects yields a `FailedResult`, any other failure a rejected promise.
+   * The caller may reuse the bytes once the result is available, but not while a promise is pending.
+   * @param decoded `decodeCommand(command)`, if the caller has it.
    */
-  write(command: Uint8Array, options?: CallOptions, decoded?: Command): Promise<CommandResult>;
+  write(command: Uint8Array, options?: CallOptions, decoded?: Command): MaybePromise<CommandResult>;
   /** The record's views are valid for this turn of the event loop only. */
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse>;

@@ -15,8 +15,10 @@ test('a put that cannot be encoded does not block later writes', async () => {
   const channel = withSessions(remote, { ports: realPorts(), maxSessionResults: 1, timeoutMs: 200 });
   const put = async () => (await channel.write(encodePut('k', 'v', 0, 0, 0, 0), {})).type;
   assert.is(await put(), 'put');
-  const tooLargeToAllocate = { length: 2 ** 53 - 1 } as Uint8Array;
-  const putTooLarge = async () => channel.putAtOnce?.('k', tooLargeToAllocate, 0, {});
+  const tooLargeToAllocate = Object.defineProperty(encodePut('k', 'v', 0, 0, 0, 0), 'length', {
+    value: 2 ** 53 - 1,
+  });
+  const putTooLarge = async () => channel.write(tooLargeToAllocate, {});
   assert.instance(await putTooLarge().catch((error: unknown) => error), RangeError);
   assert.is(await put(), 'put');
 });

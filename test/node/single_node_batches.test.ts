@@ -1,12 +1,14 @@
-/** Tests the fast path that executes several commands as one entry, which reader threads' writes take. */
+/** Tests that a single node logs writes marked `moreFollow` as one entry, as reader threads send them. */
+
 import * as assert from 'uvu/assert';
 import type { Operation } from '../../src/kv/model/command.ts';
 import { storedKey, USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
+import type { KvorumNode } from '../../src/node/node.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { text } from '../bytes.ts';
-import { failureOfSync } from '../outcomes.ts';
+import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { startSingleNode } from './single_node.ts';
 
@@ -22,6 +24,12 @@ function deleteFrom(key: string): Uint8Array {
   return encodeCommand({ type: 'txn', id: NO_WRITE_ID, compares: [], success: [operation], failure: [] });
 }
 
+function writeAll(node: KvorumNode, commands: readonly Uint8Array[]) {
+  return commands.map(async (command, i) =>
+    node.service.write(command, { moreFollow: i + 1 < commands.length }),
+  );
+}
+
 test('commands share one entry, run in order, and leave their bytes to the caller', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   const { revision, appliedIndex } = node.service.status();
@@ -32,10 +40,10 @@ test('commands share one entry, run in order, and leave their bytes to the calle
     put('c', '3'),
     deleteFrom('c'),
   ];
-  const results = node.service.writeAllAtOnce(commands);
+  const results = await Promise.all(writeAll(node, commands));
   for (const command of commands) command.fill(0);
   assert.equal(
-    results?.map((result) => [result.type, result.revision - revision]),
+    results.map((result) => [result.type, result.revision - revision]),
     [
       ['put', 1],
       ['put', 2],
@@ -55,15 +63,11 @@ test('commands share one entry, run in order, and leave their bytes to the calle
 test('a replay after a crash gives the same state, under the limits of the time of writing', async () => {
   const disk = new MemoryDisk();
   const { node } = await startSingleNode(disk, { limits: { maxDeleteRangeKeys: 2 } });
-  const results = node.service.writeAllAtOnce([
-    put('a', '1'),
-    put('b', '2'),
-    put('c', '3'),
-    deleteFrom('a'),
-    deleteFrom('c'),
-  ]);
+  const results = await Promise.all(
+    writeAll(node, [put('a', '1'), put('b', '2'), put('c', '3'), deleteFrom('a'), deleteFrom('c')]),
+  );
   assert.equal(
-    results?.map(({ type }) => type),
+    results.map(({ type }) => type),
     ['put', 'put', 'put', 'failed', 'txn'],
   );
   const { revision } = node.service.status();
@@ -78,21 +82,33 @@ test('a replay after a crash gives the same state, under the limits of the time 
   await again.store.close();
 });
 
-test('what the fast path cannot take has no effect', async () => {
+test('rejects only the invalid command when it arrives among valid ones', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk(), { limits: { maxKeyBytes: 10 } });
   const { revision } = node.service.status();
-  const large = new Uint8Array(200 * 1024);
-  for (const second of [put('k'.repeat(11), 'v'), Uint8Array.of(1, 1), put('b', large)])
-    assert.is(node.service.writeAllAtOnce([put('a', large), second]), undefined);
-  assert.is(node.service.status().revision, revision);
-  const queued = store.put('a', new Uint8Array(300 * 1024));
-  assert.is(node.service.writeAllAtOnce([put('a', 'overtakes')]), undefined);
-  assert.is((await queued).revision, revision + 1);
+  const [first, tooLong, malformed, last] = writeAll(node, [
+    put('a', '1'),
+    put('k'.repeat(11), 'v'),
+    Uint8Array.of(1, 1),
+    put('a', '2'),
+  ]);
+  const errors = await Promise.all([failureOf(tooLong!), failureOf(malformed!)]);
+  assert.equal(
+    errors.map(({ code }) => code),
+    ['KEY_TOO_LARGE', 'PROTOCOL'],
+  );
+  assert.equal([(await first!).revision, (await last!).revision], [revision + 1, revision + 2]);
   await store.close();
+});
 
-  const synced = await startSingleNode(new MemoryDisk(), { storage: { durability: 'fsync' } });
-  assert.is(synced.node.service.writeAllAtOnce([put('a', '1')]), undefined);
-  await synced.store.close();
+test('keeps the order of the calls when an earlier write is queued', async () => {
+  const { node, store } = await startSingleNode(new MemoryDisk());
+  const { revision } = node.service.status();
+  const queued = store.put('a', new Uint8Array(300 * 1024));
+  const [later] = writeAll(node, [put('a', 'later')]);
+  assert.is(node.service.status().revision, revision);
+  assert.is((await queued).revision, revision + 1);
+  assert.is((await later!).revision, revision + 2);
+  await store.close();
 });
 
 test('after a failed log write nothing is applied, and the outcome is called unknown', async () => {
@@ -100,8 +116,10 @@ test('after a failed log write nothing is applied, and the outcome is called unk
   const { node, store } = await startSingleNode(disk);
   const { revision } = await store.put('a', '1');
   disk.failWrite(1);
-  const error = failureOfSync(() => node.service.writeAllAtOnce([put('a', '2'), put('b', '2')]));
-  assert.equal([error.code, error.maybeApplied], ['UNAVAILABLE', true]);
+  const errors = await Promise.all(
+    writeAll(node, [put('a', '2'), put('b', '2')]).map((write) => failureOf(write)),
+  );
+  for (const error of errors) assert.equal([error.code, error.maybeApplied], ['UNAVAILABLE', true]);
   assert.is(node.service.status().revision, revision);
   await store.close();
 });

@@ -13,7 +13,7 @@ import { StateMachine } from '../../src/kv/state_machine.ts';
 import { Applier } from '../../src/node/replication/applier.ts';
 import { Proposals } from '../../src/node/replication/proposals.ts';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
-import { ENTRY_COMMAND } from '../../src/raft/types.ts';
+import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
@@ -24,7 +24,7 @@ import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { AsyncTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { turns, until } from '../waiting.ts';
 import { startSingleNode } from './single_node.ts';
 
 const MIB = 1024 * 1024;
@@ -211,6 +211,53 @@ test('values that were read are the caller’s own', async () => {
   await store.close();
 });
 
+test('reads each key once when gets must wait for the disk', async () => {
+  const { node, store } = await startSingleNode(new MemoryDisk());
+  for (const key of ['a', 'b', 'c']) await store.put(key, key.repeat(2));
+  const { engine } = node.parts.storage;
+  const get = engine.get.bind(engine);
+  let reads = 0;
+  engine.get = async (...call) => {
+    reads++;
+    // A cold read looks at its key after the call has returned.
+    await turns(1);
+    return get(...call);
+  };
+  const values = await Promise.all(['a', 'b', 'x', 'c'].map((key) => store.get(key)));
+  assert.equal(values.map(text), ['aa', 'bb', undefined, 'cc']);
+  assert.is(reads, 4);
+  await store.close();
+});
+
+test('keeps each put apart when later puts are encoded before it is logged', async () => {
+  const { store } = await startSingleNode(new MemoryDisk());
+  const value = Buffer.alloc(100);
+  const sizeOf = (i: number): number => 100 - (i % 3);
+  const puts = Array.from({ length: 200 }, (_, i) =>
+    store.put(`k${i}`, value.fill(i).subarray(0, sizeOf(i))),
+  );
+  await Promise.all(puts);
+  for (let i = 0; i < 200; i++) assert.equal([...(await store.get(`k${i}`))!], Array(sizeOf(i)).fill(i));
+  await store.close();
+});
+
+test('keeps puts apart when they have one size but another key length or TTL', async () => {
+  const { store } = await startSingleNode(new MemoryDisk());
+  const puts = [
+    ['aa', '11', 60_000],
+    ['bb', '22', 60_000],
+    ['cc', '33', 60_000],
+    ['ddd', '4', 60_000],
+    ['eee', '5', 60_000],
+    ['fff', '6', 900_000],
+  ] as const;
+  for (const [key, value, ttlMs] of puts) await store.put(key, value, { ttlMs });
+  for (const [key, value] of puts) assert.is(text(await store.get(key)), value);
+  const [short, long] = await Promise.all([store.getEntry('eee'), store.getEntry('fff')]);
+  assert.ok(long!.expiresAtMs! - short!.expiresAtMs! >= 840_000);
+  await store.close();
+});
+
 test('a watch sees what is written within calls, and a learner that joins gets it', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   const stop = new AbortController();
@@ -271,27 +318,24 @@ test('an entry whose reads must come from the disk is applied when they are ther
     onFailure: (error) => failures.push(error),
   });
   const single = new ReusedEntry(1000);
+  const entryOf = (index: number, command: Uint8Array): Entry => ({
+    index,
+    term: 1,
+    kind: ENTRY_COMMAND,
+    data: single.encode(command, 5)!,
+  });
   const apply = (index: number): CommandResult | undefined => {
     const command = encodePut('k', `v${index}`, 0, 0, 0, 0);
-    const at = single.begin(command.length, 5);
-    single.bytes.set(command, at);
-    const data = single.end(at + command.length);
-    return applier.applySync(
-      { index, term: 1, kind: ENTRY_COMMAND, data },
-      decodeCommand(command),
-      5,
-      undefined,
-    );
+    return applier.applySync(entryOf(index, command), decodeCommand(command));
   };
   assert.equal(apply(1), { type: 'put', revision: 2, previous: undefined });
   assert.equal(apply(2), { type: 'put', revision: 3, previous: undefined });
   await engine.checkpoint(2, 1, () => new Uint8Array(0));
 
   assert.is(apply(3), undefined, 'the tree is asked for the version before');
-  const waiting = proposals.resultOf(3, 1, 10, Number.POSITIVE_INFINITY);
+  // This overwrites the entry's buffer, as the next write would.
+  const waiting = proposals.resultOf(entryOf(3, new Uint8Array(100)), Number.POSITIVE_INFINITY);
   assert.equal([applier.idle, stateMachine.revision, proposals.pending], [false, 3, true]);
-  // The caller may reuse its buffer for the next entry.
-  single.bytes.fill(0);
   assert.equal(await waiting, { type: 'put', revision: 4, previous: undefined });
   await until(async () => applier.idle, 'the applier to come to rest');
   assert.equal([applier.appliedIndex, proposals.pending], [3, false]);

@@ -39,7 +39,7 @@ test('a write that waited for the disk says so, once; fast ones say nothing', as
       request: { id },
     });
     const put = (id: string): Promise<unknown> =>
-      observed.write(encodePut('k', 'the-value', 0, 0, 0, 0), options(id));
+      Promise.resolve(observed.write(encodePut('k', 'the-value', 0, 0, 0, 0), options(id)));
     let open: () => void = () => undefined;
     gate = new Promise((resolve) => {
       open = resolve;

@@ -17,7 +17,6 @@ import { turns } from '../waiting.ts';
 
 const { clock } = realPorts();
 const FAILING_SERVICE = {
-  writeAllAtOnce: () => undefined,
   write: () => Promise.reject(new Error('no writes here')),
   get: () => {
     throw new KvError('CORRUPT', 'nothing can be read', { details: { file: 'f', offset: 3 } });
@@ -89,11 +88,13 @@ test('an answer that comes after the time-out is dropped', async () => {
 
 test('consecutive writes reach the store together, and a read between them keeps its place', async () => {
   const seen: (number[] | 'get')[] = [];
+  const together: number[] = [];
   const { client, server, end } = createFixture({
-    writeAllAtOnce(commands) {
-      seen.push(commands.map((command) => command[0]!));
-      if (commands[0]![0] === 3) throw new KvError('UNAVAILABLE', 'the log failed', { maybeApplied: true });
-      return commands.map((command) => ({ type: 'put', revision: command[0]!, previous: undefined }));
+    async write([n = 0], options) {
+      together.push(n);
+      if (options?.moreFollow !== true) seen.push(together.splice(0));
+      if (n >= 3) throw new KvError('UNAVAILABLE', 'the log failed', { maybeApplied: true });
+      return { type: 'put', revision: n, previous: undefined };
     },
     get() {
       seen.push('get');
@@ -105,6 +106,7 @@ test('consecutive writes reach the store together, and a read between them keeps
   failureOfSync(() => client.get(Uint8Array.of(1, 65), 0, 1));
   const failed = [failureOf(write(3)), failureOf(write(4))];
   assert.is(server.drain(), 5);
+  await turns(1);
   server.flush();
   assert.equal(seen, [[1, 2], 'get', [3, 4]]);
   assert.equal(

@@ -70,10 +70,7 @@ test('limits come back as they were written, and hold for the commands after the
         assert.equal(Uint8Array.from(reader.command()), command);
       assert.equal(found, [undefined, given, given]);
 
-      const single = new ReusedEntry(500);
-      const at = single.begin(command.length, 5, bytes);
-      single.bytes.set(command, at);
-      const alone = new EntryReader(single.end(at + command.length));
+      const alone = new EntryReader(new ReusedEntry(500).encode(command, 5, bytes)!);
       assert.equal([alone.next(), alone.limits, alone.next()], [true, given, false]);
     }),
   );

@@ -128,7 +128,7 @@ export function handleWrite(
   source: CallSource,
 ): Promise<CommandResult> {
   const timeoutMs = reader.varint();
-  return service.write(reader.rest(), callOptionsOf(timeoutMs, source));
+  return Promise.resolve(service.write(reader.rest(), callOptionsOf(timeoutMs, source)));
 }
 
 /**

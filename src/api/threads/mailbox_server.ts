@@ -100,21 +100,11 @@ export class MailboxServer {
     this.#mailbox.signalReplies();
   }
 
-  /** Executes consecutive writes as one log entry, straight from the ring if the store can. */
+  /** Executes consecutive writes as one log entry. The service retains them, so they leave the ring. */
   #executeWrites(writes: readonly RingWrite[]): void {
-    if (writes.length === 0) return;
-    let results: readonly CommandResult[] | undefined;
-    try {
-      results = this.#service.writeAllAtOnce(writes.map(({ command }) => command));
-    } catch (error) {
-      for (const { id } of writes) this.#reply(REPLY.FAILED, id, error, encodeFailure);
-      return;
-    }
     for (let i = 0; i < writes.length; i++) {
       const { word, id, command } = writes[i]!;
-      if (results !== undefined) this.#reply(REPLY.OK, id, results[i]!, encodeResult);
-      // Copy the command out of the ring, because the service retains it.
-      else this.#execute(word, id, this.#slab.copy(command), i + 1 < writes.length);
+      this.#execute(word, id, this.#slab.copyShared(command), i + 1 < writes.length);
     }
   }
 

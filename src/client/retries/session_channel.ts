@@ -11,7 +11,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
-import { encodeCommand, encodePut, hasEmptyWriteId, withWriteId } from '../../wire/commands/command_codec.ts';
+import { encodeCommand, hasEmptyWriteId, withWriteId } from '../../wire/commands/command_codec.ts';
 import { cancelled, waitUntil } from '../requests/deadline.ts';
 import { unexpectedResult } from '../requests/unexpected_result.ts';
 import type { Channel, ChannelOptions } from '../types/channel.ts';
@@ -40,7 +40,6 @@ export function withSessions(channel: Channel, options: SessionOptions): Channel
     leases: channel.leases,
     maintenance: channel.maintenance,
     write: (command, call) => writer.write(command, call),
-    putAtOnce: (key, value, ttlMs, call) => writer.put(key, value, ttlMs, call),
     get: (request, call) => channel.get(request, call),
     scan: (request, call) => channel.scan(request, call),
     range: (request, call) => channel.range(request, call),
@@ -76,20 +75,6 @@ class SessionWriter {
     const id = this.#hold === undefined ? this.#session.tryBegin() : undefined;
     if (id === undefined) return this.#writeWhenReady(command, options);
     return this.#attempt(id, () => withWriteId(command, id), options, true);
-  }
-
-  /** Encodes a put with its id, which saves `write` a copy. Returns undefined if no id is free. */
-  put(
-    key: Uint8Array | string,
-    value: Uint8Array | string,
-    ttlMs: number,
-    options: ChannelOptions,
-  ): Promise<CommandResult> | undefined {
-    const id = this.#hold === undefined ? this.#session.tryBegin() : undefined;
-    if (id === undefined) return undefined;
-    const encode = (): Uint8Array =>
-      encodePut(key, value, ttlMs, id.session, id.sequence, id.acknowledgedBelow);
-    return this.#attempt(id, encode, options, true);
   }
 
   holdWritesFor(revision: MaybePromise<number>): MaybePromise<number> {

@@ -42,8 +42,6 @@ export interface ChannelOptions {
   readonly trace?: TraceContext | undefined;
 }
 
-export const NEEDS_ASYNC_READ: unique symbol = Symbol('not at once');
-
 /** User and role requests, served by an in-process service or a cluster. */
 export interface AuthCalls {
   change(request: AuthRequest, options: ChannelOptions): Promise<void>;
@@ -93,22 +91,11 @@ export interface Channel {
    */
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult>;
   /**
-   * The fast path for a put without a lease. The caller validates the arguments. Returns undefined if the
-   * caller must fall back to `write`.
+   * A `get` with default options, present on in-process channels. The caller owns the value. It may reuse
+   * `storedKey` once the value is available, but not while a promise is pending.
    * @throws KvError
    */
-  putAtOnce?(
-    key: Uint8Array | string,
-    value: Uint8Array | string,
-    ttlMs: number,
-    options: ChannelOptions,
-  ): MaybePromise<CommandResult> | undefined;
-  /**
-   * The fast path for a linearizable read from an in-process store. Returns a value that the caller owns,
-   * undefined for a missing key, or `NEEDS_ASYNC_READ` if the caller must fall back to `get`.
-   * @throws KvError
-   */
-  valueAtOnce?(storedKey: Uint8Array): Uint8Array | undefined | typeof NEEDS_ASYNC_READ;
+  getValue?(storedKey: Uint8Array): MaybePromise<Uint8Array | undefined>;
   /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse>;

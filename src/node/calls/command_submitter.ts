@@ -14,7 +14,7 @@ import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { RaftCore } from '../../raft/types.ts';
-import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { maxCommandItems } from '../../wire/bytes/request_size.ts';
@@ -37,7 +37,7 @@ export interface CommandSubmitterOptions {
   readonly config: Config;
   readonly raft: RaftCore;
   readonly readyLoop: ReadyLoop;
-  readonly singleNodeWriter: SingleNodeWriter;
+  readonly writer: SingleNodeWriter | ReadyLoop;
   readonly forwarding: Forwarding;
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
@@ -57,8 +57,6 @@ export interface CommandSubmitterOptions {
 interface Submission {
   readonly bytes: Uint8Array;
   readonly decoded: Command;
-  /** `decoded` refers to the caller's own buffers, which may change as soon as the call returns. */
-  readonly borrowed: boolean;
   readonly call: CallOptions | undefined;
   readonly deadlineMs: number;
 }
@@ -75,14 +73,14 @@ export class CommandSubmitter {
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
-  submit(bytes: Uint8Array, call?: CallOptions, decoded?: Command): Promise<CommandResult> {
+  submit(bytes: Uint8Array, call?: CallOptions, decoded?: Command): MaybePromise<CommandResult> {
     try {
-      const submission = this.#submission(bytes, decoded, false, call);
-      checkClientCommand(submission.decoded, this.#options.config.limits, bytes.length);
+      const submission = this.#submission(bytes, decoded, call);
       const command = submission.decoded;
+      checkClientCommand(command, this.#options.config.limits, bytes.length);
       if ('id' in command && command.id.fingerprint !== undefined)
         return this.#submitFingerprinted(submission, command);
-      return Promise.resolve(this.#authorize(submission, call?.identity));
+      return this.#authorize(submission);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -93,33 +91,25 @@ export class CommandSubmitter {
     submission: Submission,
     command: Extract<Command, { id: unknown }>,
   ): Promise<CommandResult> {
-    const identity = submission.call?.identity;
     const { gate, features } = this.#options;
     // A caller who will be denied must not raise the feature level.
-    if (gate.mayAccess(identity, command) && (await features.allows('writeFingerprints')))
-      return this.#authorize(submission, identity);
+    if (gate.mayAccess(submission.call?.identity, command) && (await features.allows('writeFingerprints')))
+      return this.#authorize(submission);
     const decoded = { ...command, id: { ...command.id, fingerprint: undefined } };
-    return this.#authorize({ ...submission, decoded, bytes: encodeCommand(decoded) }, identity);
-  }
-
-  /**
-   * Submits a command of the embedding program, synchronously if possible. `source` is what it has encoded.
-   */
-  submitEmbedded(bytes: Uint8Array, call?: CallOptions, source?: Command): MaybePromise<CommandResult> {
-    const submission = this.#submission(bytes, source, source !== undefined, call);
-    checkClientCommand(submission.decoded, this.#options.config.limits, bytes.length);
-    return this.#authorize(submission, call?.identity ?? INTERNAL_IDENTITY);
+    return this.#authorize({ ...submission, decoded, bytes: encodeCommand(decoded) });
   }
 
   /** Submits a command that clients may not send themselves: this node has built it for the caller. */
   async submitInternal(command: Command, call: CallOptions): Promise<CommandResult> {
-    return this.#authorize(this.#submission(encodeCommand(command), command, true, call), call.identity);
+    const bytes = encodeCommand(command);
+    // Decoded anew, because `command` may refer to the caller's buffers.
+    return this.#authorize(this.#submission(bytes, decodeCommand(bytes), call));
   }
 
   /** Submits a command that another node has authorized. REQUIRES: this node leads. */
   submitForwarded(bytes: Uint8Array, call: CallOptions): Promise<CommandResult> {
     try {
-      const submission = this.#submission(bytes, undefined, false, call);
+      const submission = this.#submission(bytes, undefined, call);
       checkForwardedCommand(submission.decoded, this.#options.config.limits, bytes.length);
       return Promise.resolve(this.#propose(submission));
     } catch (error) {
@@ -127,54 +117,21 @@ export class CommandSubmitter {
     }
   }
 
-  /**
-   * The fast path for a put on a single node. Returns undefined if the put must be submitted as a command.
-   */
-  tryPut(
-    key: Uint8Array | string,
-    value: Uint8Array | string,
-    ttlMs: number,
-    call?: CallOptions,
-  ): MaybePromise<CommandResult> | undefined {
-    if (!this.#maySkipChecks()) return undefined;
-    return this.#options.singleNodeWriter.put(key, value, ttlMs, this.#timeoutMs(call));
-  }
-
-  /** The fast path for several commands on a single node. Returns undefined if each must be submitted. */
-  tryWriteAll(commands: readonly Uint8Array[]): readonly CommandResult[] | undefined {
-    const { singleNodeWriter, config } = this.#options;
-    return this.#maySkipChecks() ? singleNodeWriter.writeAll(commands, config.limits) : undefined;
-  }
-
-  /** Returns whether a write needs no check of space or permissions, and waits for no earlier write. */
-  #maySkipChecks(): boolean {
-    const { checkOpen, space, gate } = this.#options;
-    checkOpen();
-    const followsNone = this.#lastPreflight === undefined && this.#awaitingSpaceBytes === 0;
-    return !space.isShort && !gate.auth.enabled && followsNone;
-  }
-
-  #submission(
-    bytes: Uint8Array,
-    decoded: Command | undefined,
-    borrowed: boolean,
-    call: CallOptions | undefined,
-  ): Submission {
+  #submission(bytes: Uint8Array, decoded: Command | undefined, call: CallOptions | undefined): Submission {
     return {
       bytes,
       decoded: decoded ?? decodeCommand(bytes, 0, bytes.length, maxCommandItems(this.#options.config.limits)),
-      borrowed,
       call,
       deadlineMs: this.#options.deadline(call),
     };
   }
 
-  #authorize(submission: Submission, identity: Identity | undefined): MaybePromise<CommandResult> {
+  #authorize(submission: Submission): MaybePromise<CommandResult> {
     const { gate, barrier, checkOpen } = this.#options;
     const { decoded } = submission;
     if (!gate.auth.enabled || decoded.type === 'asUser') return this.#propose(submission);
     checkOpen();
-    const author = authorizeWrite(gate, barrier, decoded, identity);
+    const author = authorizeWrite(gate, barrier, decoded, submission.call?.identity);
     if (author instanceof Promise)
       return author.then((resolved) => this.#propose(asUser(submission, decoded, resolved)));
     return this.#propose(asUser(submission, decoded, author));
@@ -213,12 +170,12 @@ export class CommandSubmitter {
     } finally {
       this.#awaitingSpaceBytes -= copy.length;
     }
-    return this.#proposeNow({ bytes: copy, decoded: decodeCommand(copy), borrowed: false, call, deadlineMs });
+    return this.#proposeNow({ bytes: copy, decoded: decodeCommand(copy), call, deadlineMs });
   }
 
   #proposeNow(submission: Submission): MaybePromise<CommandResult> {
-    const { raft, readyLoop, forwarding, singleNodeWriter, engine, stateMachine, checkOpen } = this.#options;
-    const { bytes, decoded, borrowed, call, deadlineMs } = submission;
+    const { raft, writer, forwarding, engine, stateMachine, checkOpen } = this.#options;
+    const { bytes, decoded, call, deadlineMs } = submission;
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
     if (this.#options.space.isFull) assertCannotGrowStore(decoded);
@@ -227,9 +184,7 @@ export class CommandSubmitter {
       : undefined;
     if (preflight !== undefined || this.#lastPreflight !== undefined)
       return this.#proposeAfter(preflight, submission);
-    const result =
-      call?.moreFollow === true ? undefined : singleNodeWriter.write(bytes, decoded, this.#timeoutMs(call));
-    return result ?? readyLoop.propose(bytes, deadlineMs, call, borrowed ? undefined : decoded);
+    return writer.propose(bytes, deadlineMs, call, decoded);
   }
 
   /**
@@ -248,17 +203,13 @@ export class CommandSubmitter {
       return this.#options.readyLoop.propose(copy, deadlineMs, call);
     });
   }
-
-  #timeoutMs(call: CallOptions | undefined): number {
-    return call?.timeoutMs ?? this.#options.config.node.requestTimeoutMs;
-  }
 }
 
 /** Wraps a command in its author's name, so that the state machine can check the permissions again. */
 function asUser(submission: Submission, command: PlainCommand, author: Identity | undefined): Submission {
   if (author === undefined) return submission;
   const { user, generation } = author;
-  const { bytes, borrowed, call, deadlineMs } = submission;
+  const { bytes, call, deadlineMs } = submission;
   const decoded: Command = { type: 'asUser', user, generation, command };
-  return { bytes: encodeAsUser(user, generation, bytes), decoded, borrowed, call, deadlineMs };
+  return { bytes: encodeAsUser(user, generation, bytes), decoded, call, deadlineMs };
 }

@@ -10,7 +10,7 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext, Tracer } from '../../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -86,7 +86,7 @@ export interface KvServiceOptions {
   readonly raft: RaftCore;
   readonly readyLoop: ReadyLoop;
   readonly applier: Applier;
-  readonly singleNodeWriter: SingleNodeWriter;
+  readonly writer: SingleNodeWriter | ReadyLoop;
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly reads: ReadBarrier;
@@ -196,25 +196,8 @@ export class KvService implements LocalService {
     });
   }
 
-  write(command: Uint8Array, options?: CallOptions, decoded?: Command): Promise<CommandResult> {
+  write(command: Uint8Array, options?: CallOptions, decoded?: Command): MaybePromise<CommandResult> {
     return this.#submitter.submit(command, options, decoded);
-  }
-
-  writeAtOnce(command: Uint8Array, options?: CallOptions, source?: Command): MaybePromise<CommandResult> {
-    return this.#submitter.submitEmbedded(command, options, source);
-  }
-
-  writeAllAtOnce(commands: readonly Uint8Array[]): readonly CommandResult[] | undefined {
-    return this.#submitter.tryWriteAll(commands);
-  }
-
-  putAtOnce(
-    key: Uint8Array | string,
-    value: Uint8Array | string,
-    ttlMs: number,
-    options?: CallOptions,
-  ): MaybePromise<CommandResult> | undefined {
-    return this.#submitter.tryPut(key, value, ttlMs, options);
   }
 
   /** Handles a write forwarded by a peer. Never forwards it again. */
@@ -238,17 +221,8 @@ export class KvService implements LocalService {
     return this.#reads.scan(request, options);
   }
 
-  readsAtOnce(): boolean {
-    this.#options.checkOpen();
-    return (
-      this.#options.pendingInstall() === undefined &&
-      this.#reads.isSingleNode() &&
-      !this.#options.readyLoop.shouldYield()
-    );
-  }
-
-  latest(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
-    return this.#reads.latest(key);
+  getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
+    return this.#reads.getValue(key);
   }
 
   /**

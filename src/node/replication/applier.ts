@@ -13,7 +13,6 @@ import { isCorruptionError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
 import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
-import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import {
@@ -33,6 +32,9 @@ const SLICE_MS = 10;
 const ENTRIES_BETWEEN_CLOCK_READS = 16;
 /** Histogram buckets from 0.1 ms to 0.4 s. */
 const APPLY_BOUNDS = exponentialBounds(0.0001, 4, 7);
+
+/** The commands of an entry that local callers wait for, in order. Empty if another node proposed it. */
+type Proposed = ReturnType<Proposals['commandsOf']>;
 
 export interface ApplierOptions {
   readonly engine: Engine;
@@ -124,67 +126,27 @@ export class Applier {
   }
 
   /**
-   * Applies a single-command entry synchronously. `entry.data` and the buffers behind `command` only need to
-   * stay valid during the call.
+   * Applies a single-command entry within the call. `entry.data` and the buffers behind `command` only need
+   * to stay valid during the call.
    *
    * Returns undefined if the command's reads need disk I/O. The entry is then copied and applied once they
-   * are loaded, and its results go to `Proposals`.
-   * REQUIRES: `idle`; the entry is the next in the log and carries `limits`.
+   * are loaded, and its result goes to `Proposals`.
+   * REQUIRES: `idle`, and the entry is the next in the log.
    */
-  applySync(
-    entry: Entry,
-    command: Command,
-    timeMs: number,
-    limits: StateMachineLimits | undefined,
-  ): CommandResult | undefined {
-    const { engine, stateMachine } = this.#options;
+  applySync(entry: Entry, command: Command): CommandResult | undefined {
+    const proposed = [{ decoded: command }];
     try {
-      if (!engine.synchronous) {
-        const loading = engine.load(stateMachine.reads(command, limits));
-        if (loading !== undefined) {
-          const owned: Entry = { ...entry, data: new Uint8Array(entry.data) };
-          this.#queue.push(owned);
-          this.#backlogBytes += owned.data.length;
-          this.#waitFor(loading.then(() => this.#applyEntry(owned)));
-          return undefined;
-        }
-      }
-      const { index, term } = entry;
-      const result = stateMachine.apply({ index, term, timeMs, limits }, command);
-      this.#advanceTo(entry);
-      return result;
+      const loading = this.#load(entry, proposed);
+      if (loading === undefined) return this.#apply(entry, proposed)[0];
+      const owned: Entry = { ...entry, data: new Uint8Array(entry.data) };
+      this.#queue.push(owned);
+      this.#backlogBytes += owned.data.length;
+      this.#waitFor(loading.then(() => this.#applyQueued(owned)));
+      return undefined;
     } catch (error) {
       this.#handleApplyError(error);
       throw error;
     }
-  }
-
-  /**
-   * Like `applySync`, for an entry with several commands.
-   * REQUIRES: as `applySync`, and the engine can read synchronously.
-   */
-  applyAllSync(
-    entry: Entry,
-    commands: readonly Command[],
-    timeMs: number,
-    limits: StateMachineLimits | undefined,
-  ): CommandResult[] {
-    const context: ApplyContext = { index: entry.index, term: entry.term, timeMs, limits };
-    try {
-      const results = commands.map((command) => this.#options.stateMachine.apply(context, command));
-      this.#advanceTo(entry);
-      return results;
-    } catch (error) {
-      this.#handleApplyError(error);
-      throw error;
-    }
-  }
-
-  #advanceTo({ index, term, data }: Entry): void {
-    this.#index = index;
-    this.#term = term;
-    this.#appliedBytes += data.length;
-    this.#options.engine.afterEntry(index, term, this.#capture);
   }
 
   /** Pauses after the current entry, until `resume` is called. Resolves when no entry is in progress. */
@@ -244,7 +206,7 @@ export class Applier {
   }
 
   #applySlice(): void {
-    const { engine, clock, timers } = this.#options;
+    const { engine, proposals, clock, timers } = this.#options;
     let startedMs = 0;
     for (let count = 1; this.#head < this.#queue.length; count++) {
       if (this.#paused) return;
@@ -255,11 +217,9 @@ export class Applier {
         continue;
       }
       if (engine.behind) return this.#waitFor(engine.caughtUp());
-      if (entry.kind === ENTRY_COMMAND) {
-        const loading = engine.synchronous ? undefined : this.#load(entry);
-        if (loading !== undefined) return this.#waitFor(loading.then(() => this.#applyEntry(entry)));
-      }
-      this.#applyEntry(entry);
+      const loading = this.#load(entry, proposals.commandsOf(entry));
+      if (loading !== undefined) return this.#waitFor(loading.then(() => this.#applyQueued(entry)));
+      this.#applyQueued(entry);
       if (count % ENTRIES_BETWEEN_CLOCK_READS === 0) {
         const nowMs = clock.monotonicMs();
         if (startedMs === 0) startedMs = nowMs;
@@ -276,7 +236,7 @@ export class Applier {
       () => {
         this.#busy = false;
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
-        // `#applyEntry` may have advanced the index inside the promise. Report it now: `#run` reports only
+        // `#applyQueued` may have advanced the index inside the promise. Report it now: `#run` reports only
         // its own progress.
         this.#options.onApplied(this.#index);
         this.#run();
@@ -290,40 +250,45 @@ export class Applier {
     );
   }
 
-  #load(entry: Entry): Promise<void> | undefined {
-    const { engine, stateMachine, proposals } = this.#options;
-    return engine.load(readsOf(entry, stateMachine, proposals.commandsOf(entry))) ?? undefined;
+  #load(entry: Entry, proposed: Proposed): Promise<void> | undefined {
+    const { engine, stateMachine } = this.#options;
+    if (entry.kind !== ENTRY_COMMAND || engine.synchronous) return undefined;
+    return engine.load(readsOf(entry, stateMachine, proposed)) ?? undefined;
   }
 
-  #applyEntry(entry: Entry): void {
+  /** Applies the entry at the head of the queue, and settles the callers that wait for it. */
+  #applyQueued(entry: Entry): void {
     const { proposals, onConfiguration } = this.#options;
-    if (entry.index !== this.#index + 1) {
-      throw new Error(`entry ${entry.index} follows applied index ${this.#index}`);
-    }
     this.#shift(entry);
     const before = this.#configuration;
     const expected = proposals.hasWaiters(entry.index, entry.term);
-    const results: CommandResult[] | undefined = expected ? [] : undefined;
-    if (entry.kind === ENTRY_COMMAND) this.#applyCommands(entry, results);
-    else if (entry.kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(entry.data);
-    else if (entry.kind === ENTRY_NOOP) this.#options.onTerm(entry);
-    this.#advanceTo(entry);
-    if (results !== undefined) proposals.resolveApplied(entry.index, results);
+    const results = this.#apply(entry, proposals.commandsOf(entry));
+    if (expected) proposals.resolveApplied(entry.index, results);
     if (entry.kind === ENTRY_CONFIGURATION) onConfiguration(this.#configuration, before);
   }
 
-  #applyCommands(entry: Entry, results: CommandResult[] | undefined): void {
-    const { stateMachine } = this.#options;
-    const reader = new EntryReader(entry.data);
-    const { index, term } = entry;
-    let context: ApplyContext = { index, term, timeMs: reader.timeMs, limits: undefined };
-    const proposed = this.#options.proposals.commandsOf(entry);
-    for (let i = 0; reader.next(); i++) {
-      if (reader.limits !== context.limits) context = { ...context, limits: reader.limits };
-      const command = proposed[i]?.decoded ?? decodeCommand(reader.bytes, reader.start, reader.end);
-      const result = stateMachine.apply(context, command);
-      results?.push(result);
-    }
+  /** Applies one entry and returns the results of its commands. Every entry passes through here. */
+  #apply(entry: Entry, proposed: Proposed): CommandResult[] {
+    const { engine, stateMachine } = this.#options;
+    const { index, term, kind, data } = entry;
+    if (index !== this.#index + 1) throw new Error(`entry ${index} follows applied index ${this.#index}`);
+    const results = new Array<CommandResult>(proposed.length);
+    if (kind === ENTRY_COMMAND) {
+      const reader = new EntryReader(data);
+      let context: ApplyContext = { index, term, timeMs: reader.timeMs, limits: undefined };
+      for (let i = 0; reader.next(); i++) {
+        if (reader.limits !== context.limits) context = { ...context, limits: reader.limits };
+        const command = proposed[i]?.decoded ?? decodeCommand(data, reader.start, reader.end);
+        const result = stateMachine.apply(context, command);
+        if (i < results.length) results[i] = result;
+      }
+    } else if (kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(data);
+    else if (kind === ENTRY_NOOP) this.#options.onTerm(entry);
+    this.#index = index;
+    this.#term = term;
+    this.#appliedBytes += data.length;
+    engine.afterEntry(index, term, this.#capture);
+    return results;
   }
 
   #shift(entry: Entry): void {

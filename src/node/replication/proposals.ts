@@ -88,13 +88,11 @@ export class Proposals {
    */
   committed = 0;
   failed = 0;
-  /** The limits attached to entries that this node proposes, and their encoding (entry_codec.ts). */
-  readonly limits: StateMachineLimits;
+  /** The limits attached to entries that this node proposes (entry_codec.ts). */
   readonly encodedLimits: Uint8Array;
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
-    this.limits = options.limits;
     this.encodedLimits = encodeLimits(options.limits);
   }
 
@@ -115,8 +113,8 @@ export class Proposals {
   }
 
   /**
-   * Queues a command for the next `flush`. If `decoded` is passed, the bytes must not change until they are
-   * applied.
+   * Queues a command for the next `flush`. The bytes must not change until they are applied. The applier
+   * reuses `decoded`, unless the call has only borrowed it.
    * @throws KvError OVERLOADED if too many bytes are already pending
    */
   add(
@@ -135,13 +133,24 @@ export class Proposals {
     if (this.#turnMs === 0) this.#turnMs = this.#options.nowMs();
     const queuedMs = this.#turnMs;
     if (call?.request?.span !== undefined) this.#tracedQueued = true;
+    const kept = call?.borrowed === true ? undefined : decoded;
     return new Promise((resolve, reject) => {
-      this.#queue.push({ command, decoded, resolve, reject, deadlineMs, call, queuedMs, overdue: false });
+      this.#queue.push({
+        command,
+        decoded: kept,
+        resolve,
+        reject,
+        deadlineMs,
+        call,
+        queuedMs,
+        overdue: false,
+      });
     });
   }
 
   /** Waits for the result of a single-command entry that is already logged and committed. */
-  resultOf(index: number, term: number, bytes: number, deadlineMs: number): Promise<CommandResult> {
+  resultOf({ index, term, data }: Entry, deadlineMs: number): Promise<CommandResult> {
+    const bytes = data.length;
     const nowMs = this.#options.nowMs();
     return new Promise((resolve, reject) => {
       const command = NO_COMMAND;

@@ -131,20 +131,19 @@ export class ReadyLoop {
     return result;
   }
 
-  /** True if the loop is idle and a write may take the synchronous fast path (single_node_writer.ts). */
-  get allowsFastPath(): boolean {
-    const isBusy = this.#running || this.#failed || this.#stopped || this.#appendsInFlight > 0;
-    return !isBusy && this.#options.batching === 'turn';
+  /** True if the loop is live and has no turn or append in progress (single_node_writer.ts). */
+  get idle(): boolean {
+    return !this.#running && !this.#failed && !this.#stopped && this.#appendsInFlight === 0;
   }
 
-  /** Counts a fast-path write. Returns false at the turn limit, where the normal path must yield to I/O. */
+  /** Counts a write within the call. Returns false at the turn limit, where writes must wait for I/O. */
   tryBeginTurn(): boolean {
     if (this.#turns >= TURNS_BETWEEN_IO) return false;
     this.#turns++;
     return true;
   }
 
-  /** Returns a fast-path write's result. At the turn limit, returns it only after pending I/O. */
+  /** Returns the result of a write within the call. At the turn limit, only after pending I/O. */
   endTurn<T>(result: T, entryBytes: number): T | Promise<T> {
     this.#turns += Math.floor(entryBytes / BYTES_PER_TURN);
     return this.#turns < TURNS_BETWEEN_IO ? result : this.#afterIo(result);
@@ -160,16 +159,9 @@ export class ReadyLoop {
     );
   }
 
-  /** Returns true if the next read should yield to I/O first. Otherwise counts the read. */
-  shouldYield(): boolean {
-    if (this.#reads >= READS_BETWEEN_IO && this.#options.batching === 'turn') return true;
-    this.#reads++;
-    return false;
-  }
-
   /** If a read must yield, returns a promise that resolves after pending I/O. Otherwise returns undefined. */
   yieldIfNeeded(): Promise<void> | undefined {
-    if (!this.shouldYield()) return undefined;
+    if (this.#options.batching === 'io' || this.#reads++ < READS_BETWEEN_IO) return undefined;
     this.#reads = 0;
     return new Promise((resolve) => this.#options.timers.afterIo(resolve));
   }

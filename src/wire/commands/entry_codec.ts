@@ -11,7 +11,6 @@
  * - Commands (command_codec.ts) are embedded unchanged.
  * - An entry has at least one command.
  */
-import { copyBytes } from '../../foundation/copy_bytes.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
@@ -75,11 +74,7 @@ export class EntryBuilder {
     const bytes = this.allocate(this.size);
     putHeader(bytes, timeMs, this.commands.length);
     let at = HEADER_BYTES;
-    for (const command of this.commands) {
-      at = putVarint(bytes, at, command.length);
-      bytes.set(command, at);
-      at += command.length;
-    }
+    for (const command of this.commands) at = putCommand(bytes, at, command);
     this.commands = [];
     this.size = HEADER_BYTES;
     return bytes;
@@ -98,13 +93,9 @@ export class EntryBuilder {
   }
 }
 
-/**
- * Encodes entries into one reused buffer. The caller must finish with an entry before starting the next. It
- * calls `encodeAll`, or it copies or encodes one command into `bytes` between `begin` and `end`.
- */
+/** Encodes single-command entries into one reused buffer. */
 export class ReusedEntry {
-  /** The reused buffer into which the caller writes the command. */
-  readonly bytes: Buffer;
+  private readonly bytes: Buffer;
   /** The last view returned. Cached because consecutive entries usually have the same size. */
   private view: Uint8Array;
 
@@ -115,54 +106,26 @@ export class ReusedEntry {
   }
 
   /**
-   * Starts an entry for a command of `commandBytes`. Returns the command's offset in `bytes`, or 0 if it does
-   * not fit.
+   * Returns the entry's data, valid until the next call, or undefined if it does not fit.
    * @param limits An encoded limits record to place before the command.
    */
-  begin(commandBytes: number, timeMs: number, limits?: Uint8Array): number {
+  encode(command: Uint8Array, timeMs: number, limits?: Uint8Array): Uint8Array | undefined {
     const { bytes } = this;
     const limitsBytes = limits === undefined ? 0 : MAX_VARINT_BYTES + limits.length;
-    if (HEADER_BYTES + limitsBytes + MAX_VARINT_BYTES + commandBytes > bytes.length) return 0;
+    if (HEADER_BYTES + limitsBytes + MAX_VARINT_BYTES + command.length > bytes.length) return undefined;
     putHeader(bytes, timeMs, limits === undefined ? 1 : 2);
-    let at = HEADER_BYTES;
-    if (limits !== undefined) {
-      at = putVarint(bytes, at, limits.length);
-      bytes.set(limits, at);
-      at += limits.length;
-    }
-    return putVarint(bytes, at, commandBytes);
-  }
-
-  /**
-   * Encodes an entry of several commands, which may be in shared memory. Returns undefined if it does not
-   * fit. The result is valid until the next entry. REQUIRES: at least one command.
-   */
-  encodeAll(commands: readonly Uint8Array[], timeMs: number, limits?: Uint8Array): Uint8Array | undefined {
-    const { bytes } = this;
-    let at = this.begin(commands[0]!.length, timeMs, limits);
-    if (at === 0) return undefined;
-    putU32(bytes, COUNT_AT, commands.length + (limits === undefined ? 0 : 1));
-    for (let i = 0; i < commands.length; i++) {
-      const command = commands[i]!;
-      if (i > 0) {
-        if (at + MAX_VARINT_BYTES + command.length > bytes.length) return undefined;
-        at = putVarint(bytes, at, command.length);
-      }
-      copyBytes(command, bytes, at);
-      at += command.length;
-    }
-    return this.end(at);
-  }
-
-  /** Returns the entry's data, given the command's end offset. The view is valid until the next `begin`. */
-  end(offset: number): Uint8Array {
-    if (this.view.length !== offset) this.view = new Uint8Array(this.bytes.buffer, 0, offset);
+    const at = limits === undefined ? HEADER_BYTES : putCommand(bytes, HEADER_BYTES, limits);
+    const end = putCommand(bytes, at, command);
+    if (this.view.length !== end) this.view = new Uint8Array(bytes.buffer, 0, end);
     return this.view;
   }
+}
 
-  viewOf(offset: number, length: number): Uint8Array {
-    return new Uint8Array(this.bytes.buffer, offset, length);
-  }
+/** Returns the offset after the command. */
+function putCommand(bytes: Uint8Array, at: number, command: Uint8Array): number {
+  const start = putVarint(bytes, at, command.length);
+  bytes.set(command, start);
+  return start + command.length;
 }
 
 function putHeader(bytes: Uint8Array, timeMs: number, count: number): void {

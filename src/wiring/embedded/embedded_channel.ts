@@ -6,13 +6,12 @@
 
 import { BatchQueue, watchBatches } from '../../api/watch_batches.ts';
 import { chunksUntilAborted, withSignalAndTimeout } from '../../client/requests/call_options.ts';
-import {
-  type AuthCalls,
-  type Channel,
-  type ChannelOptions,
-  type LeaseCalls,
-  type MaintenanceCalls,
-  NEEDS_ASYNC_READ,
+import type {
+  AuthCalls,
+  Channel,
+  ChannelOptions,
+  LeaseCalls,
+  MaintenanceCalls,
 } from '../../client/types/channel.ts';
 import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -89,31 +88,25 @@ export class EmbeddedChannel implements Channel {
   }
 
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
-    if (hasNoSignalOrTimeout(options)) return this.#service.writeAtOnce(command, options, decoded);
+    const call = decoded === undefined ? TRUSTED : BORROWING;
+    if (hasNoSignalOrTimeout(options)) return this.#service.write(command, call, decoded);
+    return this.#writeBounded(command, options, call, decoded);
+  }
+
+  /** A separate method, so that `write` allocates no closure context. */
+  #writeBounded(
+    command: Uint8Array,
+    options: ChannelOptions,
+    call: CallOptions,
+    decoded: Command | undefined,
+  ): MaybePromise<CommandResult> {
     return withSignalAndTimeout(options, true, this.#timers, () =>
-      this.#service.writeAtOnce(command, options, decoded),
+      this.#service.write(command, { ...call, timeoutMs: options.timeoutMs }, decoded),
     );
   }
 
-  putAtOnce(
-    key: Uint8Array | string,
-    value: Uint8Array | string,
-    ttlMs: number,
-    options: ChannelOptions,
-  ): MaybePromise<CommandResult> | undefined {
-    // Only the regular write path honours an abort signal.
-    return options.signal === undefined ? this.#service.putAtOnce(key, value, ttlMs, options) : undefined;
-  }
-
-  valueAtOnce(storedKey: Uint8Array): Uint8Array | undefined | typeof NEEDS_ASYNC_READ {
-    if (!this.#service.readsAtOnce()) return NEEDS_ASYNC_READ;
-    const record = this.#service.latest(storedKey);
-    if (record instanceof Promise) {
-      // The caller repeats the read through `get`, which reports any error.
-      record.catch(() => undefined);
-      return NEEDS_ASYNC_READ;
-    }
-    return record?.value;
+  getValue(storedKey: Uint8Array): MaybePromise<Uint8Array | undefined> {
+    return this.#service.getValue(storedKey);
   }
 
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
@@ -182,6 +175,8 @@ export class EmbeddedChannel implements Channel {
 }
 
 const TRUSTED: CallOptions = Object.freeze({ identity: INTERNAL_IDENTITY });
+/** A command that the store passes in decoded form refers to its caller's buffers. */
+const BORROWING: CallOptions = Object.freeze({ identity: INTERNAL_IDENTITY, borrowed: true });
 
 /** In-process callers have full permissions. */
 function trustedOptions(options: ChannelOptions): CallOptions {

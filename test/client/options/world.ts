@@ -95,8 +95,8 @@ function intercepted<T extends object>(
   return new Proxy(target, {
     get(_, name) {
       const member: unknown = Reflect.get(target, name);
-      // A read that is served at once carries no level.
-      if (name === 'valueAtOnce') return undefined;
+      // A read with default options carries no level.
+      if (name === 'getValue') return undefined;
       if (typeof member === 'function')
         return (...args: unknown[]) => around(args, () => Reflect.apply(member, target, args));
       return typeof member === 'object' && member !== null ? intercepted(member, around) : member;

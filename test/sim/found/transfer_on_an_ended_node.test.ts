@@ -25,7 +25,7 @@ test('a transfer of leadership ends when its node does', async () => {
     assert.is(failure, undefined);
     leader.disk.memory.failWrite(1);
     const write = encodePut(storedKey(Buffer.from('key')), Buffer.from('value'), 0, 0, 0, 0, false);
-    leader.node!.service.write(write, { timeoutMs: 500 }).catch(() => undefined);
+    Promise.resolve(leader.node!.service.write(write, { timeoutMs: 500 })).catch(() => undefined);
     await world.until(() => failure !== undefined, 'the end of the transfer', 1_000);
     assert.is(leader.state, 'failed');
     assert.ok(failure instanceof KvError && failure.code === 'UNAVAILABLE', String(failure));

@@ -116,7 +116,7 @@ class KvMethods {
 
   #write(command: Uint8Array, call: CallContext) {
     const { service } = this.#context;
-    return service.write(command, callOptionsOf(service, call)).then(throwIfFailed);
+    return Promise.resolve(service.write(command, callOptionsOf(service, call))).then(throwIfFailed);
   }
 
   async deleteRange(request: DeleteRangeRequest, call: CallContext): Promise<DeleteRangeResponse> {

@@ -9,7 +9,12 @@
 
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import type { MaybePromise, ScanPage, StoredRecord } from '../../../foundation/record.ts';
+import {
+  type MaybePromise,
+  ownedRecord,
+  type ScanPage,
+  type StoredRecord,
+} from '../../../foundation/record.ts';
 import { TurnShare } from '../../../foundation/turn_share.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { RaftCore } from '../../../raft/types.ts';
@@ -85,16 +90,40 @@ export class KeyReads {
     return ready.then(() => this.#afterInstall(() => this.#get(request, options)));
   }
 
-  /**
-   * Returns the latest live version of a key from local state.
-   * REQUIRES: `isSingleNode` is true, and no snapshot is being installed.
-   */
-  latest(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
+  /** As `LocalService.getValue`. */
+  getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
+    const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#options.pendingInstall();
+    return ready === undefined ? this.#getValue(key, false) : this.#getValueAfter(ready, key, false);
+  }
+
+  #getValue(key: Uint8Array, isRetry: boolean): MaybePromise<Uint8Array | undefined> {
     const { engine, stateMachine } = this.#options;
     const found = engine.get(key, stateMachine.revision, true);
-    if (found === undefined || found instanceof Promise || !this.#needsExpiry(LINEARIZABLE, found))
-      return found;
-    return this.#expireThenRead(() => engine.get(key, stateMachine.revision, true));
+    return found instanceof Promise
+      ? this.#valueWhenRead(found, key, isRetry)
+      : this.#valueOf(found, key, isRetry);
+  }
+
+  #valueOf(
+    record: StoredRecord | undefined,
+    key: Uint8Array,
+    isRetry: boolean,
+  ): MaybePromise<Uint8Array | undefined> {
+    if (record === undefined || isRetry || !this.#needsExpiry(LINEARIZABLE, record)) return record?.value;
+    return this.#getValueAfter(this.#options.expireKeys(), key, true);
+  }
+
+  /** This and the next are separate methods, so that a read within the call allocates no closure context. */
+  #getValueAfter(ready: Promise<void>, key: Uint8Array, isRetry: boolean): Promise<Uint8Array | undefined> {
+    return ready.then(() => this.#afterInstall(() => this.#getValue(key, isRetry)));
+  }
+
+  #valueWhenRead(
+    read: Promise<StoredRecord | undefined>,
+    key: Uint8Array,
+    isRetry: boolean,
+  ): Promise<Uint8Array | undefined> {
+    return read.then((record) => this.#valueOf(record && ownedRecord(record), key, isRetry));
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
