@@ -2,9 +2,8 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { jsonCodec, stringCodec } from '../../src/client/codecs.ts';
-import { waitUntil } from '../../src/client/requests/deadline.ts';
 import { rangeOf } from '../../src/client/requests/key_range.ts';
-import { WriteSession } from '../../src/client/retries/write_session.ts';
+import { WriteSession } from '../../src/client/retries/session_channel.ts';
 import { createStore } from '../../src/client/store.ts';
 import type { Channel } from '../../src/client/types/channel.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
@@ -358,38 +357,20 @@ test('a session that cannot be opened fails its writes, and the next write tries
   assert.equal(await kv.put('a', '1'), { revision: 1 });
 });
 
-test('a full window makes writes wait, and an out-of-order answer does not move it', async () => {
-  const session = new WriteSession(async () => 7, 2);
+test('a full window makes writes wait, and an out-of-order answer does not move it', () => {
+  const session = new WriteSession(2);
   assert.is(session.tryBegin(), undefined);
-  await session.ready();
+  session.opened(7);
   const [first, second] = [session.tryBegin()!, session.tryBegin()!];
   assert.is(session.tryBegin(), undefined);
   session.end(second);
   assert.is(session.tryBegin(), undefined);
-  const waiting = session.ready();
   session.end(first);
-  await waiting;
   assert.equal(session.tryBegin(), { session: 7, sequence: 3, acknowledgedBelow: 3 });
   session.expired(6);
   assert.is(session.id, 7);
   session.expired(7);
   assert.is(session.id, 0);
-});
-
-test('waiting ends with the time-out or the signal', async () => {
-  const ports = realPorts();
-  const never = new Promise<void>(() => {});
-  const now = ports.clock.monotonicMs();
-  assert.is((await failureOf(waitUntil(never, now + 5, undefined, ports))).code, 'TIMEOUT');
-  assert.is((await failureOf(waitUntil(never, now + 9e5, AbortSignal.abort(), ports))).code, 'CANCELLED');
-  const abort = new AbortController();
-  const waiting = waitUntil(never, now + 9e5, abort.signal, ports);
-  abort.abort();
-  assert.is((await failureOf(waiting)).code, 'CANCELLED');
-  assert.is(
-    await waitUntil(Promise.resolve(3), now + 9e5, abort.signal.aborted ? undefined : abort.signal, ports),
-    3,
-  );
 });
 
 test('a prefix names exactly the keys that begin with it, 0xff bytes included', () => {

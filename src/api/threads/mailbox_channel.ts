@@ -1,8 +1,7 @@
 /**
  * The store's `Channel` on a reader thread. Point reads run locally. Writes and scans go through the mailbox.
  */
-import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
-import { cancelled } from '../../client/requests/deadline.ts';
+import { cancelled, withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import type { Channel, ChannelOptions } from '../../client/types/channel.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';

@@ -10,7 +10,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { asKvError } from '../../wire/error_codec.ts';
-import { cancelled } from '../requests/deadline.ts';
+import { cancelled, onAbort } from '../requests/call_options.ts';
 import type { Reauthentication } from './credentials.ts';
 import type { ConnectionCall, TcpConnection } from './tcp_connection.ts';
 
@@ -97,8 +97,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   private readonly owner: CallOwner;
   private readonly resolve: (value: T) => void;
   private readonly reject: (error: KvError) => void;
-  private signal: AbortSignal | undefined;
-  private onAbort: (() => void) | undefined;
+  private ignoreSignal: (() => void) | undefined;
   private connection: TcpConnection | undefined;
   private requestId = 0;
   private attemptTimeoutMs = 0;
@@ -122,9 +121,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   }
 
   watchSignal(signal: AbortSignal): void {
-    this.signal = signal;
-    this.onAbort = () => this.abort();
-    signal.addEventListener('abort', this.onAbort, { once: true });
+    this.ignoreSignal = onAbort(signal, () => this.abort());
   }
 
   sendOn(connection: TcpConnection, nowMs: number): void {
@@ -193,7 +190,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
     if (this.settled) return false;
     this.settled = true;
     this.owner.end();
-    if (this.onAbort !== undefined) this.signal?.removeEventListener('abort', this.onAbort);
+    this.ignoreSignal?.();
     return true;
   }
 }

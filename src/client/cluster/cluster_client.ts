@@ -16,7 +16,7 @@ import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import { type Welcome, wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readLineage } from '../../wire/client/lineage_codec.ts';
-import { cancelled } from '../requests/deadline.ts';
+import { cancelled } from '../requests/call_options.ts';
 import { retryPauseMs } from '../retries/retry_pause.ts';
 import { isRetryableElsewhere, type RequestKind } from '../retries/retry_policy.ts';
 import type { ChannelOptions } from '../types/channel.ts';

@@ -12,7 +12,7 @@ import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readSnapshotHead } from '../../wire/client/client_maintenance_codec.ts';
 import type { SnapshotHead } from '../../wire/messages/maintenance_messages.ts';
-import { cancelled } from '../requests/deadline.ts';
+import { cancelled } from '../requests/call_options.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { StoreSnapshot } from '../types/snapshot_types.ts';
 import type { RetryState } from './call.ts';

@@ -1,6 +1,6 @@
 /**
- * Enforces signals and timeouts for callees that do not fully support them, such as an in-process service or
- * a worker thread's mailbox.
+ * Cancels calls by their signals. Also enforces signals and timeouts for callees that do not fully support
+ * them, such as an in-process service or a worker thread's mailbox.
  *
  * Invariants:
  * - A call never starts if its signal is already aborted.
@@ -11,10 +11,38 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { ChannelOptions } from '../types/channel.ts';
-import { cancelled } from './deadline.ts';
 
 /** Extra time for the callee to report its own, more specific timeout error. */
-const GRACE_MS = 150;
+export const GRACE_MS = 150;
+
+export function cancelled(maybeApplied: boolean): KvError {
+  return new KvError('CANCELLED', 'the call was cancelled by its signal', { maybeApplied });
+}
+
+class AbortHandlers extends Set<() => void> {
+  readonly run = (): void => {
+    for (const handler of this) handler();
+  };
+}
+
+const abortHandlers = new WeakMap<AbortSignal, AbortHandlers>();
+
+/**
+ * Runs `handler` when the signal aborts, and returns a function that unregisters it. All calls under one
+ * signal share one listener, because adding a listener takes time in proportion to their number.
+ */
+export function onAbort(signal: AbortSignal, handler: () => void): () => void {
+  const handlers = abortHandlers.get(signal) ?? new AbortHandlers();
+  if (handlers.size === 0) {
+    abortHandlers.set(signal, handlers);
+    signal.addEventListener('abort', handlers.run);
+  }
+  handlers.add(handler);
+  return () => {
+    if (handlers.delete(handler) && handlers.size === 0)
+      signal.removeEventListener('abort', handlers.run);
+  };
+}
 
 /**
  * Runs a call under its signal and timeout.
@@ -35,17 +63,16 @@ export function withSignalAndTimeout<T>(
   if (signal === undefined && limitMs === undefined) return result;
   return new Promise((resolve, reject) => {
     const finish = (settle: () => void): void => {
-      signal?.removeEventListener('abort', onAbort);
+      ignoreSignal?.();
       timer?.cancel();
       settle();
     };
-    const onAbort = (): void => finish(() => reject(cancelled(mutates)));
     const onTimeout = (): void =>
       finish(() =>
         reject(new KvError('TIMEOUT', `no answer within ${limitMs} ms`, { maybeApplied: mutates })),
       );
     const timer = limitMs === undefined ? undefined : timers?.after(limitMs + GRACE_MS, onTimeout);
-    signal?.addEventListener('abort', onAbort, { once: true });
+    const ignoreSignal = signal && onAbort(signal, () => finish(() => reject(cancelled(mutates))));
     result.then(
       (value) => finish(() => resolve(value)),
       (error) => finish(() => reject(error)),

@@ -1,27 +1,33 @@
 /**
- * Makes retried writes safe: wraps a channel that may send a write twice, and gives each write a session and
- * a sequence number. The store above it knows nothing of sessions.
+ * Makes retried writes safe (Raft thesis, section 6.3): wraps a channel that may send a write twice, and
+ * gives each write a session and a sequence number. The store above it knows nothing of sessions.
+ *
+ * A write that cannot be sent yet waits in a queue. Each completed write admits the next ones, and one timer
+ * serves all deadlines, so the cost of a write does not depend on the length of the queue.
  *
  * Invariants:
- * - After a session expires, only a write that was certainly not applied is sent again.
+ * - Writes are sent in the order of their calls.
  * - A write waits for the start revisions requested before it, which it could otherwise overtake.
+ * - A session is opened on the first write, and reopened after it expires.
+ * - After a session expires, only a write that was certainly not applied is sent again, ahead of the queue.
+ * - A write has one deadline for all its waits and sessions.
+ * - Nothing refers to a write after it has settled.
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import type { Ports } from '../../foundation/ports.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
 import { encodeCommand, hasEmptyWriteId, withWriteId } from '../../wire/commands/command_codec.ts';
-import { cancelled, waitUntil } from '../requests/deadline.ts';
+import { cancelled, GRACE_MS, onAbort } from '../requests/call_options.ts';
 import { unexpectedResult } from '../requests/unexpected_result.ts';
 import type { Channel, ChannelOptions } from '../types/channel.ts';
-import { WriteSession } from './write_session.ts';
 
 const DEFAULT_TIMEOUT_MS = 5_000;
 const MAX_SESSIONS_PER_CALL = 3;
 const CLOSE_SESSION_TIMEOUT_MS = 500;
-/** Extra wait past a call's deadline, so that the caller gets the error of opening the session. */
-const OPENING_GRACE_MS = 150;
+/** The shortest interval between two sweeps for deadlines, each of which visits the whole queue. */
+const MIN_SWEEP_MS = 25;
 
 export interface SessionOptions {
   readonly ports: Ports;
@@ -52,13 +58,35 @@ export function withSessions(channel: Channel, options: SessionOptions): Channel
   };
 }
 
+interface Write {
+  command: Uint8Array;
+  readonly signal: AbortSignal | undefined;
+  readonly deadlineMs: number;
+  /** How many start revisions were requested before this write. */
+  readonly holds: number;
+  readonly resolve: (result: CommandResult) => void;
+  readonly reject: (error: unknown) => void;
+  /** How many sessions have expired under this write. */
+  expiries: number;
+  /** The remaining fields are set only while the write is queued. */
+  ignoreSignal: (() => void) | undefined;
+  previous: Write | undefined;
+  next: Write | undefined;
+}
+
 class SessionWriter {
   readonly #channel: Channel;
   readonly #ports: Ports;
   readonly #timeoutMs: number;
   readonly #session: WriteSession;
-  /** Resolves when no start revision that was requested so far is pending. */
-  #hold: Promise<void> | undefined;
+  readonly #queue = new WriteQueue();
+  #opening = false;
+  #draining = false;
+  /** How many start revisions were requested, and how many of them have settled, counted in order. */
+  #holds = 0;
+  #releasedHolds = 0;
+  #lastHold: Promise<void> | undefined;
+  #sweep: { readonly atMs: number; readonly timer: TimerHandle } | undefined;
 
   constructor(
     channel: Channel,
@@ -67,21 +95,38 @@ class SessionWriter {
     this.#channel = channel;
     this.#ports = ports;
     this.#timeoutMs = timeoutMs;
-    this.#session = new WriteSession(() => this.#openSession(), maxSessionResults);
+    this.#session = new WriteSession(maxSessionResults);
   }
 
-  write(command: Uint8Array, options: ChannelOptions): ReturnType<Channel['write']> {
+  write(command: Uint8Array, options: ChannelOptions): MaybePromise<CommandResult> {
     if (!hasEmptyWriteId(command)) return this.#channel.write(command, options);
-    const id = this.#hold === undefined ? this.#session.tryBegin() : undefined;
-    if (id === undefined) return this.#writeWhenReady(command, options);
-    return this.#attempt(id, () => withWriteId(command, id), options, true);
+    return new Promise((resolve, reject) => {
+      const write: Write = {
+        command,
+        signal: options.signal,
+        deadlineMs: this.#ports.clock.monotonicMs() + (options.timeoutMs ?? this.#timeoutMs),
+        holds: this.#holds,
+        resolve,
+        reject,
+        expiries: 0,
+        ignoreSignal: undefined,
+        previous: undefined,
+        next: undefined,
+      };
+      const isNext = this.#queue.first === undefined && !this.#isHeld(write);
+      const id = isNext ? this.#session.tryBegin() : undefined;
+      if (id !== undefined) return void this.#send(write, id, options);
+      this.#enqueue(write);
+      this.#drain();
+    });
   }
 
   holdWritesFor(revision: MaybePromise<number>): MaybePromise<number> {
-    const hold = Promise.allSettled([this.#hold, revision]).then(() => {
-      if (this.#hold === hold) this.#hold = undefined;
+    this.#holds++;
+    this.#lastHold = Promise.allSettled([this.#lastHold, revision]).then(() => {
+      this.#releasedHolds++;
+      this.#drain();
     });
-    this.#hold = hold;
     return revision;
   }
 
@@ -99,67 +144,213 @@ class SessionWriter {
     await this.#channel.close();
   }
 
-  async #openSession(): Promise<number> {
+  #isHeld(write: Write): boolean {
+    return write.holds > this.#releasedHolds;
+  }
+
+  /** Settles the write, or queues it again if it can safely be sent in a new session. */
+  async #send(write: Write, id: WriteId, options: ChannelOptions): Promise<void> {
+    try {
+      write.command = withWriteId(write.command, id);
+      write.resolve(await this.#channel.write(write.command, options));
+    } catch (error) {
+      const isExpired = error instanceof KvError && error.code === 'SESSION_EXPIRED';
+      if (isExpired) this.#session.expired(id.session);
+      if (isExpired && !error.maybeApplied && ++write.expiries < MAX_SESSIONS_PER_CALL) this.#enqueue(write);
+      else write.reject(error);
+    }
+    this.#session.end(id);
+    this.#drain();
+  }
+
+  #enqueue(write: Write): void {
+    const { signal } = write;
+    if (signal?.aborted) {
+      write.reject(cancelled(false));
+      return;
+    }
+    this.#queue.add(write);
+    write.ignoreSignal = signal && onAbort(signal, () => this.#refuse(write, cancelled(false)));
+    this.#sweepBy(write.deadlineMs);
+  }
+
+  #dequeue(write: Write): void {
+    this.#queue.remove(write);
+    write.ignoreSignal?.();
+    write.ignoreSignal = undefined;
+    if (this.#queue.first !== undefined) return;
+    this.#sweep?.timer.cancel();
+    this.#sweep = undefined;
+  }
+
+  #refuse(write: Write, error: unknown): void {
+    this.#dequeue(write);
+    write.reject(error);
+  }
+
+  /** Sends queued writes until one has to wait. */
+  #drain(): void {
+    // A send that fails synchronously calls this method again, which would nest once per queued write.
+    if (this.#draining) return;
+    this.#draining = true;
+    for (let write = this.#queue.first; write && !this.#isHeld(write); write = this.#queue.first) {
+      if (this.#session.id === 0 && !this.#opening) this.#openSession();
+      if (!this.#session.hasRoom) break;
+      const timeoutMs = write.deadlineMs - this.#ports.clock.monotonicMs();
+      if (timeoutMs <= 0) this.#refuse(write, this.#timeoutOf(write));
+      else {
+        this.#dequeue(write);
+        const options = { timeoutMs: Math.max(1, timeoutMs), signal: write.signal };
+        void this.#send(write, this.#session.tryBegin()!, options);
+      }
+    }
+    this.#draining = false;
+  }
+
+  /** A failure is the failure of every write that waits only for the session. */
+  #openSession(): void {
+    this.#opening = true;
+    this.#requestSession().then(
+      (session) => {
+        this.#opening = false;
+        this.#session.opened(session);
+        this.#drain();
+      },
+      (error: unknown) => {
+        this.#opening = false;
+        for (const write of this.#queue) if (!this.#isHeld(write)) this.#refuse(write, error);
+      },
+    );
+  }
+
+  async #requestSession(): Promise<number> {
     const command = encodeCommand({ type: 'openSession' });
     const result = await this.#channel.write(command, { timeoutMs: this.#timeoutMs });
     if (result.type !== 'session') throw unexpectedResult(result);
+    if (result.session === 0) throw new KvError('PROTOCOL', 'the node gave session 0');
     return result.session;
   }
 
-  /** Encodes and sends a command, then ends `id`. With `renews`, retries in a new session if that is safe. */
-  async #attempt(
-    id: WriteId,
-    encode: () => Uint8Array,
-    options: ChannelOptions,
-    renews: boolean,
-  ): Promise<CommandResult> {
-    let command: Uint8Array | undefined;
-    try {
-      command = encode();
-      return await this.#channel.write(command, options);
-    } catch (error) {
-      if (error instanceof KvError && error.code === 'SESSION_EXPIRED') this.#session.expired(id.session);
-      if (!renews || command === undefined || !expiredBeforeApply(error)) throw error;
-    } finally {
-      this.#session.end(id);
-    }
-    return this.#writeWhenReady(command, options);
+  #sweepBy(atMs: number): void {
+    if (this.#sweep !== undefined && this.#sweep.atMs <= atMs) return;
+    this.#sweep?.timer.cancel();
+    const { clock, timers } = this.#ports;
+    const timer = timers.after(Math.max(0, atMs - clock.monotonicMs()), () => this.#refuseOverdue());
+    this.#sweep = { atMs, timer };
   }
 
-  /** Waits until a session is open and has a free sequence number. */
-  async #writeWhenReady(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
-    const session = this.#session;
-    const { clock } = this.#ports;
-    const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? this.#timeoutMs);
-    if (this.#hold !== undefined) {
-      const message = 'the write was not sent: no node answered the watch that was opened before it';
-      await waitUntil(this.#hold, deadlineMs, options.signal, this.#ports, message);
+  #refuseOverdue(): void {
+    this.#sweep = undefined;
+    const nowMs = this.#ports.clock.monotonicMs();
+    let nextMs = Number.POSITIVE_INFINITY;
+    for (const write of this.#queue) {
+      // The error of opening the session tells the caller more than a timeout, and is due about now.
+      const dueMs = write.deadlineMs + (this.#opening && !this.#isHeld(write) ? GRACE_MS : 0);
+      if (dueMs <= nowMs) this.#refuse(write, this.#timeoutOf(write));
+      else nextMs = Math.min(nextMs, dueMs);
     }
-    for (let expiries = 0; ; ) {
-      if (options.signal?.aborted) throw cancelled(false);
-      const id = session.tryBegin();
-      if (id === undefined) {
-        const opening = session.id === 0;
-        const untilMs = opening ? deadlineMs + OPENING_GRACE_MS : deadlineMs;
-        const message = opening ? 'no session for writes could be opened in time' : undefined;
-        await waitUntil(session.ready(), untilMs, options.signal, this.#ports, message);
-        continue;
-      }
-      try {
-        const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
-        return await this.#attempt(
-          id,
-          () => withWriteId(command, id),
-          { timeoutMs, signal: options.signal },
-          false,
-        );
-      } catch (error) {
-        if (!expiredBeforeApply(error) || ++expiries >= MAX_SESSIONS_PER_CALL) throw error;
-      }
-    }
+    if (this.#queue.first !== undefined) this.#sweepBy(Math.max(nextMs, nowMs + MIN_SWEEP_MS));
+  }
+
+  #timeoutOf(write: Write): KvError {
+    let message = 'the call waited too long for its turn';
+    if (this.#isHeld(write))
+      message = 'the write was not sent: no node answered the watch that was opened before it';
+    else if (this.#opening) message = 'no session for writes could be opened in time';
+    return new KvError('TIMEOUT', message);
   }
 }
 
-function expiredBeforeApply(error: unknown): boolean {
-  return error instanceof KvError && error.code === 'SESSION_EXPIRED' && !error.maybeApplied;
+/** A doubly linked list, so that any write leaves it in constant time. Retries precede the other writes. */
+class WriteQueue {
+  first: Write | undefined;
+  #last: Write | undefined;
+  #lastRetry: Write | undefined;
+
+  add(write: Write): void {
+    const isRetry = write.expiries > 0;
+    const previous = isRetry ? this.#lastRetry : this.#last;
+    const next = previous === undefined ? this.first : previous.next;
+    this.#link(previous, write);
+    this.#link(write, next);
+    if (isRetry) this.#lastRetry = write;
+  }
+
+  remove(write: Write): void {
+    if (write === this.#lastRetry) this.#lastRetry = write.previous;
+    this.#link(write.previous, write.next);
+    write.previous = undefined;
+    write.next = undefined;
+  }
+
+  /** The loop's body may remove the current write. */
+  *[Symbol.iterator](): Generator<Write> {
+    for (let write = this.first; write !== undefined; ) {
+      const { next } = write;
+      yield write;
+      write = next;
+    }
+  }
+
+  #link(previous: Write | undefined, next: Write | undefined): void {
+    if (previous === undefined) this.first = next;
+    else previous.next = next;
+    if (next === undefined) this.#last = previous;
+    else next.previous = previous;
+  }
+}
+
+/**
+ * Assigns the sequence numbers of a session and tracks completed writes.
+ *
+ * Invariants:
+ * - Each sequence number belongs to one write.
+ * - `acknowledgedBelow` never passes a pending write.
+ * - Sequence numbers run at most `window` ahead of the oldest pending write, so the nodes can cache all
+ *   results.
+ */
+export class WriteSession {
+  /** The open session's id, or 0 if there is none. */
+  id = 0;
+  readonly #window: number;
+  #nextSequence = 1;
+  /** All writes with a lower sequence number are complete. */
+  #completedBelow = 1;
+  /** Sequence numbers above `completedBelow` that completed out of order. */
+  readonly #completed = new Set<number>();
+
+  /** @param window The maximum number of writes in flight. */
+  constructor(window: number) {
+    this.#window = Math.max(1, window);
+  }
+
+  get hasRoom(): boolean {
+    return this.id !== 0 && this.#nextSequence - this.#completedBelow < this.#window;
+  }
+
+  opened(id: number): void {
+    this.id = id;
+    this.#nextSequence = 1;
+    this.#completedBelow = 1;
+    this.#completed.clear();
+  }
+
+  /** Returns an id for a new write, or undefined without room. Pass each id to `end` exactly once. */
+  tryBegin(): WriteId | undefined {
+    if (!this.hasRoom) return undefined;
+    return { session: this.id, sequence: this.#nextSequence++, acknowledgedBelow: this.#completedBelow };
+  }
+
+  /** Marks a write as complete, whatever its outcome. Its id is not sent again, so its result may go. */
+  end({ session, sequence }: WriteId): void {
+    if (session !== this.id) return;
+    if (sequence === this.#completedBelow) this.#completedBelow++;
+    else this.#completed.add(sequence);
+    while (this.#completed.size > 0 && this.#completed.delete(this.#completedBelow)) this.#completedBelow++;
+  }
+
+  /** Discards a session that the cluster has expired. */
+  expired(session: number): void {
+    if (session === this.id) this.id = 0;
+  }
 }
