@@ -123,9 +123,7 @@ export class Contender {
     const granted = await write(this.#service, command, 'lease', this.#options);
     const options = withoutTimeout(this.#options);
     return new LeaseKeeper({
-      calls: {
-        keepAlive: (id, { timeoutMs }) => this.#service.leases.keepAlive(id, { ...options, timeoutMs }),
-      },
+      renew: ({ timeoutMs }) => this.#service.leases.keepAlive(granted.lease, { ...options, timeoutMs }),
       ports: this.#ports,
       // This signal never aborts: the caller closes the keeper.
       closed: new AbortController().signal,

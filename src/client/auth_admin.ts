@@ -13,7 +13,7 @@ import {
 import type { AuthRequest, AuthStatus, UserInfo } from '../wire/messages/messages.ts';
 import { hasSelection, keysOf, type SelectedKeys } from './requests/key_range.ts';
 import type { GrantKeys, RoleInfo, StoreAuth } from './types/auth_types.ts';
-import type { AuthCalls, ChannelOptions } from './types/channel.ts';
+import type { CallByName, ChannelOptions } from './types/channel.ts';
 
 const PERMISSIONS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
 const NO_OPTIONS: ChannelOptions = {};
@@ -25,11 +25,11 @@ const ACTIONS_UNSUPPORTED_TEXT = 'the key is none of a user';
  * own account. Changes that involve the root role require that role.
  */
 export class AuthAdmin implements StoreAuth {
-  readonly #calls: AuthCalls;
+  readonly #call: CallByName;
   readonly #maxKeyBytes: number;
 
-  constructor(calls: AuthCalls, maxKeyBytes: number) {
-    this.#calls = calls;
+  constructor(call: CallByName, maxKeyBytes: number) {
+    this.#call = call;
     this.#maxKeyBytes = maxKeyBytes;
   }
 
@@ -38,13 +38,13 @@ export class AuthAdmin implements StoreAuth {
    * @throws KvError ROOT_USER_NOT_FOUND, ROOT_ROLE_NOT_GRANTED
    */
   enable(options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'enable' }, options);
+    return this.#change({ type: 'enable' }, options);
   }
   disable(options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'disable' }, options);
+    return this.#change({ type: 'disable' }, options);
   }
   status(options: ChannelOptions = NO_OPTIONS): Promise<AuthStatus> {
-    return this.#calls.status(options);
+    return this.#call('auth.status', [], options);
   }
 
   /**
@@ -52,14 +52,14 @@ export class AuthAdmin implements StoreAuth {
    * @throws KvError USER_EXISTS, USER_EMPTY, INVALID_ARGUMENT
    */
   addUser(user: string, password: string | undefined, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change(
+    return this.#change(
       { type: 'userAdd', user: checkName(user), password: checkPassword(password) },
       options,
     );
   }
   /** @throws KvError USER_NOT_FOUND */
   deleteUser(user: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'userDelete', user: checkName(user) }, options);
+    return this.#change({ type: 'userDelete', user: checkName(user) }, options);
   }
   /**
    * Changes a password. Clients that used the old one must authenticate again.
@@ -71,37 +71,31 @@ export class AuthAdmin implements StoreAuth {
     options: ChannelOptions = NO_OPTIONS,
   ): Promise<void> {
     const request = { user: checkName(user), password: checkPassword(password) };
-    return this.#calls.change({ type: 'userChangePassword', ...request }, options);
+    return this.#change({ type: 'userChangePassword', ...request }, options);
   }
   /** @throws KvError USER_NOT_FOUND, ROLE_NOT_FOUND */
   grantRole(user: string, role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change(
-      { type: 'userGrantRole', user: checkName(user), role: checkName(role) },
-      options,
-    );
+    return this.#change({ type: 'userGrantRole', user: checkName(user), role: checkName(role) }, options);
   }
   /** @throws KvError USER_NOT_FOUND, ROLE_NOT_GRANTED */
   revokeRole(user: string, role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change(
-      { type: 'userRevokeRole', user: checkName(user), role: checkName(role) },
-      options,
-    );
+    return this.#change({ type: 'userRevokeRole', user: checkName(user), role: checkName(role) }, options);
   }
   /** @throws KvError USER_NOT_FOUND */
   user(name: string, options: ChannelOptions = NO_OPTIONS): Promise<UserInfo> {
-    return this.#calls.user(checkName(name), options);
+    return this.#call('auth.user', [checkName(name)], options);
   }
   users(options: ChannelOptions = NO_OPTIONS): Promise<string[]> {
-    return this.#calls.users(options);
+    return this.#call('auth.users', [], options);
   }
 
   /** @throws KvError ROLE_EXISTS, ROLE_EMPTY */
   addRole(role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'roleAdd', role: checkName(role) }, options);
+    return this.#change({ type: 'roleAdd', role: checkName(role) }, options);
   }
   /** @throws KvError ROLE_NOT_FOUND */
   deleteRole(role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'roleDelete', role: checkName(role) }, options);
+    return this.#change({ type: 'roleDelete', role: checkName(role) }, options);
   }
   /**
    * Grants a permission, replacing any grant that the role has on exactly the same keys.
@@ -117,17 +111,17 @@ export class AuthAdmin implements StoreAuth {
     if (!allowed.includes(kind))
       throw new KvError('INVALID_ARGUMENT', `the permission is ${kind}, allowed: ${allowed.join(', ')}`);
     const grant = { kind, ...this.#toStoredRange(keys) };
-    await this.#calls.change({ type: 'roleGrant', role: checkName(role), grant }, options);
+    await this.#change({ type: 'roleGrant', role: checkName(role), grant }, options);
   }
   /** @throws KvError ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED */
   async revoke(role: string, keys: GrantKeys, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     const range = this.#toStoredRange(keys);
     if (keys.permission !== undefined) {
-      const { grants } = await this.#calls.role(checkName(role), options);
+      const { grants } = await this.#call('auth.role', [checkName(role)], options);
       if (!grants.some((grant) => grant.kind === keys.permission && isSameRange(grant, range)))
         throw new KvError('PERMISSION_NOT_GRANTED', `${role} has no ${keys.permission} grant on these keys`);
     }
-    await this.#calls.change({ type: 'roleRevoke', role: checkName(role), ...range }, options);
+    await this.#change({ type: 'roleRevoke', role: checkName(role), ...range }, options);
   }
   /**
    * Grants an administrative action to a role.
@@ -144,7 +138,7 @@ export class AuthAdmin implements StoreAuth {
   }
   /** @throws KvError ROLE_NOT_FOUND */
   async role(name: string, options: ChannelOptions = NO_OPTIONS): Promise<RoleInfo> {
-    const found = await this.#calls.role(checkName(name), options);
+    const found = await this.#call('auth.role', [checkName(name)], options);
     const granted = new Set(found.grants.map(actionOf));
     const grants = found.grants
       .filter((grant) => actionOf(grant) === undefined)
@@ -156,13 +150,17 @@ export class AuthAdmin implements StoreAuth {
     return { name: found.name, grants, actions: ACTIONS.filter((action) => granted.has(action)) };
   }
   roles(options: ChannelOptions = NO_OPTIONS): Promise<string[]> {
-    return this.#calls.roles(options);
+    return this.#call('auth.roles', [], options);
+  }
+
+  #change(request: AuthRequest, options: ChannelOptions): Promise<void> {
+    return this.#call('auth.change', [request], options);
   }
 
   /** Older nodes reject an action as an invalid key. Translates that error to UNSUPPORTED. */
   async #changeAction(request: AuthRequest, options: ChannelOptions): Promise<void> {
     try {
-      await this.#calls.change(request, options);
+      await this.#change(request, options);
     } catch (error) {
       if (!(error instanceof KvError) || !error.message.includes(ACTIONS_UNSUPPORTED_TEXT)) throw error;
       const message = 'this node or the leader runs a release without actions: upgrade all nodes first';

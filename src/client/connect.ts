@@ -3,10 +3,10 @@ import type { NatsOptions } from '../foundation/nats/nats_options.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
+import { tracedChannel } from './channel_wrappers.ts';
 import { ClusterClient, type ClusterClientOptions, DEFAULT_TIMEOUT_MS } from './cluster/cluster_client.ts';
 import { TcpChannel } from './cluster/tcp_channel.ts';
 import { createStore } from './store.ts';
-import { tracedChannel } from './traced_channel.ts';
 import type { Store } from './types/store_types.ts';
 
 /** Options for reaching a cluster through NATS: the servers (HOST:PORT or URL) and their credentials. */

@@ -3,7 +3,7 @@ import { KvError } from '../foundation/errors.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { storedPrefixOf } from './requests/key_range.ts';
 import { checkRevision } from './requests/operations.ts';
-import type { ChannelOptions, MaintenanceCalls } from './types/channel.ts';
+import type { CallByName, ChannelOptions } from './types/channel.ts';
 import type {
   AlarmOf,
   HashComparison,
@@ -18,10 +18,10 @@ import type { Key } from './types/store_types.ts';
 const NO_OPTIONS: ChannelOptions = {};
 
 export class MaintenanceAdmin implements StoreMaintenance {
-  readonly #calls: MaintenanceCalls;
+  readonly #call: CallByName;
 
-  constructor(calls: MaintenanceCalls) {
-    this.#calls = calls;
+  constructor(call: CallByName) {
+    this.#call = call;
   }
 
   async compact(
@@ -29,11 +29,11 @@ export class MaintenanceAdmin implements StoreMaintenance {
     options: ChannelOptions & { readonly physical?: boolean | undefined } = NO_OPTIONS,
   ): Promise<number> {
     checkNonNegativeInt('revision', revision);
-    return this.#calls.compact({ revision, physical: options.physical ?? false }, options);
+    return this.#call('compact', [{ revision, physical: options.physical ?? false }], options);
   }
 
   hash(options: ChannelOptions = NO_OPTIONS): Promise<HashComparison> {
-    return this.#calls.clusterHash(options);
+    return this.#call('clusterHash', [], options);
   }
 
   nodeHash(
@@ -44,11 +44,11 @@ export class MaintenanceAdmin implements StoreMaintenance {
   ): Promise<NodeHash> {
     const revision = checkRevision(options.revision, 'revision');
     const compactRevision = checkRevision(options.compactRevision, 'compactRevision');
-    return this.#calls.hash({ revision, compactRevision }, options);
+    return this.#call('hash', [{ revision, compactRevision }], options);
   }
 
   async alarms(options: ChannelOptions = NO_OPTIONS): Promise<readonly StoreAlarm[]> {
-    return (await this.#calls.alarms(options)).alarms;
+    return (await this.#call('alarms', [], options)).alarms;
   }
 
   async changeAlarm(
@@ -62,12 +62,12 @@ export class MaintenanceAdmin implements StoreMaintenance {
       throw new KvError('INVALID_ARGUMENT', `the alarm is ${String(type)}, allowed: nospace, corrupt`);
     checkNonNegativeInt('member', member);
     // A manually raised alarm stays active until an operator clears it.
-    const { alarms } = await this.#calls.changeAlarm(action, { type, member, byNode: false }, options);
+    const { alarms } = await this.#call('changeAlarm', [action, { type, member, byNode: false }], options);
     return alarms[0];
   }
 
   async quotas(options: ChannelOptions = NO_OPTIONS): Promise<Quota[]> {
-    const { quotas } = await this.#calls.quotas(options);
+    const { quotas } = await this.#call('quotas.list', [], options);
     return quotas.map((quota) => ({ ...quota, prefix: new Uint8Array(userKey(quota.prefix)) }));
   }
 
@@ -79,11 +79,11 @@ export class MaintenanceAdmin implements StoreMaintenance {
     const { maxBytes = 0, maxKeys = 0, maxRequestsPerSecond = 0 } = settings;
     const limits = { maxBytes, maxKeys, maxRequestsPerSecond };
     for (const [name, limit] of Object.entries(limits)) checkNonNegativeInt(name, limit);
-    return this.#calls.changeQuota({ prefix: storedPrefixOf(prefix), limits }, options);
+    return this.#call('quotas.set', [storedPrefixOf(prefix), limits], options);
   }
 
   async removeQuota(prefix: Key, options: ChannelOptions = NO_OPTIONS): Promise<number> {
-    return this.#calls.changeQuota({ prefix: storedPrefixOf(prefix), limits: undefined }, options);
+    return this.#call('quotas.remove', [storedPrefixOf(prefix)], options);
   }
 }
 

@@ -310,10 +310,10 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
 
   get auth(): StoreAuth {
     const { channel, limits } = this.core;
-    if (channel.auth === undefined)
+    if (channel.call === undefined)
       throw new KvError('UNSUPPORTED', 'users and rights are not for threads that read');
     return withCheckedArguments<StoreAuth>(
-      new AuthAdmin(channel.auth, limits.maxKeyBytes),
+      new AuthAdmin(channel.call, limits.maxKeyBytes),
       AUTH_CALLS,
       limits.strict,
     );
@@ -325,9 +325,9 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
 
   get maintenance(): StoreMaintenance {
     const { channel, limits } = this.core;
-    if (channel.maintenance === undefined)
+    if (channel.call === undefined)
       throw new KvError('UNSUPPORTED', 'the upkeep of the store is not for threads that read');
-    const admin = new MaintenanceAdmin(channel.maintenance);
+    const admin = new MaintenanceAdmin(channel.call);
     return withCheckedArguments<StoreMaintenance>(admin, MAINTENANCE_CALLS, limits.strict);
   }
 

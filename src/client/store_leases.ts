@@ -10,7 +10,7 @@ import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';
 import { checkedLease, checkTtl } from './requests/operations.ts';
 import { unexpectedResult } from './requests/unexpected_result.ts';
-import type { Channel, LeaseCalls } from './types/channel.ts';
+import type { CallByName, Channel } from './types/channel.ts';
 import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './types/lease_types.ts';
 import type { CallOptions } from './types/store_types.ts';
 
@@ -57,7 +57,7 @@ export class LeaseClient implements StoreLeases {
   async keepAlive(id: bigint, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
     checkLeaseId(id);
     const sentAtMs = this.#source.ports.clock.monotonicMs();
-    const { ttlMs } = await this.#calls().keepAlive(id, options);
+    const { ttlMs } = await this.#call('leases.keepAlive', [id], options);
     if (ttlMs === 0) throw new KvError('LEASE_NOT_FOUND', `there is no lease ${id}`);
     return this.#keeper({ id, ttlMs }, sentAtMs);
   }
@@ -67,14 +67,14 @@ export class LeaseClient implements StoreLeases {
     options: { readonly keys?: boolean | undefined } & CallOptions = NO_OPTIONS,
   ): Promise<LeaseTimes | undefined> {
     checkLeaseId(id);
-    const found = await this.#calls().timeToLive(id, options.keys ?? false, options);
+    const found = await this.#call('leases.timeToLive', [id, options.keys ?? false], options);
     this.#source.observeRevision(found.revision);
     const { ttlMs, remainingMs, keys } = found;
     return remainingMs < 0 ? undefined : { id, ttlMs, remainingMs, keys: keys.map(userKey) };
   }
 
   async list(options: CallOptions = NO_OPTIONS): Promise<bigint[]> {
-    const { revision, leases } = await this.#calls().list(options);
+    const { revision, leases } = await this.#call('leases.list', [], options);
     this.#source.observeRevision(revision);
     return [...leases];
   }
@@ -86,18 +86,19 @@ export class LeaseClient implements StoreLeases {
     return result;
   }
 
-  #calls(): LeaseCalls {
+  get #call(): CallByName {
     this.#source.checkOpen();
-    const { leases } = this.#source.channel;
-    if (leases !== undefined) return leases;
+    const { call } = this.#source.channel;
+    if (call !== undefined) return call;
     const message = 'leases are not for threads that read: ask in the thread that opened the store';
     throw new KvError('UNSUPPORTED', message);
   }
 
   #keeper({ id, ttlMs }: Lease, sentAtMs: number): LeaseKeeper {
     const { ports, closeController } = this.#source;
+    const call = this.#call;
     return new LeaseKeeper({
-      calls: this.#calls(),
+      renew: (options) => call('leases.keepAlive', [id], options),
       ports,
       // Derive a signal, because many leases listening to the store's would trigger Node's leak warning.
       closed: AbortSignal.any([closeController.signal]),

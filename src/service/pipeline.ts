@@ -16,6 +16,7 @@ import type { Span } from '../foundation/observability/tracing/tracer.ts';
 import type { Clock } from '../foundation/ports.ts';
 import type { Command } from '../kv/model/command.ts';
 import type { Caller } from './caller.ts';
+import { CALLS, type CallName, methodOf } from './calls.ts';
 import type { Identity } from './identity.ts';
 import type { RequestContext } from './request_context.ts';
 import type { CallOptions, Service } from './service.ts';
@@ -65,18 +66,9 @@ export interface PipelineOptions {
   readonly onError?: ((error: unknown) => void) | undefined;
 }
 
-type CallOptionsOf<Args extends readonly unknown[]> = (...args: Args) => CallOptions | undefined;
+type Method = (...args: unknown[]) => unknown;
 
-/** Selectors that pick the `CallOptions` out of a method's arguments, by position. */
-const firstArg = (options?: CallOptions): CallOptions | undefined => options;
-const secondArg = (_: unknown, options?: CallOptions): CallOptions | undefined => options;
-const thirdArg = (_: unknown, __: unknown, options?: CallOptions): CallOptions | undefined => options;
-
-/**
- * Wraps each service method in the middleware, the first being outermost. Cheap lookups that doors make for
- * their own use bypass it: `knownMembers`, `summary`, `lineage`, `quotas.inForce`, `auth.isEnforced`
- * and `auth.identifyCertificate`.
- */
+/** Wraps each call of calls.ts that takes options in the middleware, the first being outermost. */
 export function withMiddleware(
   service: Service,
   clock: Clock,
@@ -85,78 +77,26 @@ export function withMiddleware(
 ): Service {
   if (middleware.length === 0) return service;
   const pipeline = new Pipeline(clock, middleware, onError);
-  const intercepted =
-    <Args extends readonly unknown[], Answer>(
-      operation: string,
-      method: (...args: Args) => Answer,
-      optionsOf: CallOptionsOf<Args>,
-    ) =>
-    (...args: Args): Answer =>
-      pipeline.run(operation, method, args, optionsOf);
-  const { auth, leases, quotas, upgrade } = service;
-  const write = service.write.bind(service);
-  return {
-    auth: {
-      authenticate: intercepted('auth.authenticate', auth.authenticate.bind(auth), thirdArg),
-      renew: intercepted('auth.renew', auth.renew.bind(auth), secondArg),
-      identify: intercepted('auth.identify', auth.identify.bind(auth), secondArg),
-      identifyCertificate: (commonName, caller) => auth.identifyCertificate(commonName, caller),
-      isEnforced: () => auth.isEnforced(),
-      admit: intercepted('auth.admit', auth.admit.bind(auth), firstArg),
-      change: intercepted('auth.change', auth.change.bind(auth), secondArg),
-      status: intercepted('auth.status', auth.status.bind(auth), firstArg),
-      user: intercepted('auth.user', auth.user.bind(auth), secondArg),
-      users: intercepted('auth.users', auth.users.bind(auth), firstArg),
-      role: intercepted('auth.role', auth.role.bind(auth), secondArg),
-      roles: intercepted('auth.roles', auth.roles.bind(auth), firstArg),
-    },
-    leases: {
-      keepAlive: intercepted('leases.keepAlive', leases.keepAlive.bind(leases), secondArg),
-      timeToLive: intercepted('leases.timeToLive', leases.timeToLive.bind(leases), thirdArg),
-      list: intercepted('leases.list', leases.list.bind(leases), firstArg),
-    },
-    quotas: {
-      set: intercepted('quotas.set', quotas.set.bind(quotas), thirdArg),
-      remove: intercepted('quotas.remove', quotas.remove.bind(quotas), secondArg),
-      list: intercepted('quotas.list', quotas.list.bind(quotas), firstArg),
-      inForce: () => quotas.inForce(),
-    },
-    upgrade: {
-      status: intercepted('upgrade.status', upgrade.status.bind(upgrade), firstArg),
-      finish: intercepted('upgrade.finish', upgrade.finish.bind(upgrade), firstArg),
-    },
-    write: (bytes, options, command = tryDecodeCommand(bytes, maxItems)) =>
-      pipeline.run<Parameters<Service['write']>, ReturnType<Service['write']>>(
-        'write',
-        write,
-        [bytes, options, command],
-        secondArg,
-        command,
-      ),
-    get: intercepted('get', service.get.bind(service), secondArg),
-    scan: intercepted('scan', service.scan.bind(service), secondArg),
-    range: intercepted('range', service.range.bind(service), secondArg),
-    rangePage: intercepted('rangePage', service.rangePage.bind(service), secondArg),
-    watch: intercepted('watch', service.watch.bind(service), thirdArg),
-    status: intercepted('status', service.status.bind(service), firstArg),
-    knownMembers: () => service.knownMembers(),
-    summary: () => service.summary(),
-    lineage: () => service.lineage(),
-    clusterStatus: intercepted('clusterStatus', service.clusterStatus.bind(service), firstArg),
-    members: intercepted('members', service.members.bind(service), firstArg),
-    memberAdd: intercepted('memberAdd', service.memberAdd.bind(service), secondArg),
-    memberPromote: intercepted('memberPromote', service.memberPromote.bind(service), secondArg),
-    memberUpdate: intercepted('memberUpdate', service.memberUpdate.bind(service), thirdArg),
-    memberRemove: intercepted('memberRemove', service.memberRemove.bind(service), secondArg),
-    moveLeader: intercepted('moveLeader', service.moveLeader.bind(service), secondArg),
-    compact: intercepted('compact', service.compact.bind(service), secondArg),
-    hash: intercepted('hash', service.hash.bind(service), secondArg),
-    clusterHash: intercepted('clusterHash', service.clusterHash.bind(service), firstArg),
-    snapshot: intercepted('snapshot', service.snapshot.bind(service), firstArg),
-    archiveLog: intercepted('archiveLog', service.archiveLog.bind(service), secondArg),
-    alarms: intercepted('alarms', service.alarms.bind(service), firstArg),
-    changeAlarm: intercepted('changeAlarm', service.changeAlarm.bind(service), thirdArg),
-  };
+  const wrapped: Record<string, Method | Record<string, Method>> = {};
+  for (const name of Object.keys(CALLS) as CallName[]) {
+    const { optionsAt } = CALLS[name];
+    const method = methodOf(service, name) as Method;
+    const run: Method =
+      optionsAt === undefined ? method : (...args) => pipeline.run(name, method, args, optionsAt);
+    const [first, second] = name.split('.') as [string, string?];
+    wrapped[first] = second === undefined ? run : { ...wrapped[first], [second]: run };
+  }
+  const write = methodOf(service, 'write') as Method;
+  wrapped['write'] = (bytes, options, command = tryDecodeCommand(bytes, maxItems)) =>
+    pipeline.run(
+      'write',
+      write,
+      [bytes, options, command],
+      CALLS.write.optionsAt,
+      command as Command | undefined,
+    );
+  // The table has a row for every method, and each wrapper settles exactly like its method.
+  return wrapped as unknown as Service;
 }
 
 /** The `ServiceCall` passed to middleware. */
@@ -218,18 +158,13 @@ class Pipeline {
     }));
   }
 
-  run<Args extends readonly unknown[], Answer>(
-    operation: string,
-    method: (...args: Args) => Answer,
-    args: Args,
-    optionsOf: CallOptionsOf<Args>,
-    command?: Command,
-  ): Answer {
-    const intercepted = new Call(operation, args[0], optionsOf(...args), this.#clock.monotonicMs());
+  run(operation: CallName, method: Method, args: unknown[], optionsAt: number, command?: Command): unknown {
+    const options = args[optionsAt] as CallOptions | undefined;
+    const intercepted = new Call(operation, args[0], options, this.#clock.monotonicMs());
     intercepted.command = command;
     intercepted.argument = args[1];
     let begunCount = 0;
-    let answer: Answer;
+    let answer: unknown;
     try {
       for (const hook of this.#middleware) {
         hook.begin?.(intercepted);
@@ -244,7 +179,7 @@ class Pipeline {
       this.#end(intercepted, begunCount, undefined, answer);
       return answer;
     }
-    const ended = answer.then(
+    return answer.then(
       (value: unknown) => {
         this.#end(intercepted, begunCount, undefined, value);
         return value;
@@ -254,8 +189,6 @@ class Pipeline {
         throw error;
       },
     );
-    // The cast is safe: this promise settles exactly like the method's own.
-    return ended as Answer;
   }
 
   #end(call: ServiceCall, begunCount: number, error: unknown, answer: unknown): void {

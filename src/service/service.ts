@@ -119,7 +119,7 @@ export interface LoginResult {
   readonly identity: Identity;
 }
 
-/** Manages users, roles and permissions. call_permissions.ts lists the permission that each call requires. */
+/** Manages users, roles and permissions. calls.ts lists the permission that each call requires. */
 export interface AuthService {
   /** @throws KvError AUTH_FAILED, AUTH_NOT_ENABLED, OVERLOADED */
   authenticate(name: string, password: string, options?: CallOptions): Promise<LoginResult>;

@@ -46,7 +46,7 @@ import { mergeSettings, simConfig } from './machines/sim_config.ts';
 import type { SimDisk } from './machines/sim_disk.ts';
 import { SimNode } from './machines/sim_node.ts';
 import { type StreamFault, StreamNetwork } from './machines/streams.ts';
-import { TracedChannel } from './machines/traced_channel.ts';
+import { tracedChannel } from './machines/traced_channel.ts';
 
 /** Small, so that a slow watcher forces its node to buffer events or read them again from history. */
 const WATCH_WINDOW_BYTES = 8 * 1024;
@@ -316,7 +316,7 @@ export class World {
       watchWindowBytes: WATCH_WINDOW_BYTES,
     });
     const { limits } = this.config;
-    const traced = new TracedChannel(new TcpChannel(cluster), this.trace, name);
+    const traced = tracedChannel(new TcpChannel(cluster), this.trace, name);
     const channel = options.overhear === undefined ? traced : options.overhear(traced);
     const storeOptions = {
       channel,

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { LeaseKeeper } from '../../src/client/locks/lease_keeper.ts';
-import type { LeaseCalls } from '../../src/client/types/channel.ts';
+import type { ChannelOptions } from '../../src/client/types/channel.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import type { Ports } from '../../src/foundation/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';
@@ -27,16 +27,12 @@ class KeeperFixture {
   }
 
   keeper(ttlMs = TTL_MS): LeaseKeeper {
-    const calls: LeaseCalls = {
-      keepAlive: (_lease, { timeoutMs }) => {
-        this.renewals.push({ atMs: this.nowMs, timeoutMs });
-        return this.answer();
-      },
-      timeToLive: () => Promise.reject(new Error('not asked')),
-      list: () => Promise.reject(new Error('not asked')),
+    const renew = ({ timeoutMs }: ChannelOptions): ReturnType<typeof this.answer> => {
+      this.renewals.push({ atMs: this.nowMs, timeoutMs });
+      return this.answer();
     };
     const { closed, nowMs: sentAtMs } = this;
-    return new LeaseKeeper({ calls, ports: this.#ports(), closed: closed.signal, id: 7n, ttlMs, sentAtMs });
+    return new LeaseKeeper({ renew, ports: this.#ports(), closed: closed.signal, id: 7n, ttlMs, sentAtMs });
   }
 
   /** Advances the clock to `endMs` and runs all due timers, including those scheduled on the way. */

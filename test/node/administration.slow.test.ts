@@ -5,7 +5,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Command } from '../../src/kv/model/command.ts';
-import { type AdministrationCall, CALL_PERMISSIONS } from '../../src/service/call_permissions.ts';
+import { type AdministrationCall, CALLS } from '../../src/service/calls.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
 import { ACTIONS, type AdminAction, actionGrant, actionKey } from '../../src/wire/commands/actions.ts';
@@ -25,7 +25,7 @@ const LIMITS = { maxBytes: 0, maxKeys: 100, maxRequestsPerSecond: 0 };
 const UNKNOWN_MEMBER_ID = 99;
 
 /** Each call either changes little or fails for a reason other than a missing permission. */
-const CALLS: Record<AdministrationCall, (service: Service, options: CallOptions) => Promise<unknown>> = {
+const SAMPLES: Record<AdministrationCall, (service: Service, options: CallOptions) => Promise<unknown>> = {
   'auth.change': ({ auth }, options) => auth.change({ type: 'roleAdd', role: 'plain' }, options),
   'auth.user': ({ auth }, options) => auth.user('root', options),
   'auth.role': ({ auth }, options) => auth.role('plain', options),
@@ -92,9 +92,9 @@ test('each action allows its calls on every node, and no other', async () => {
       const { identity } = await follower.node.service.auth.authenticate(user, 'p');
       for (const { id, node } of [leader, follower]) {
         const about = (what: string): string => `${what} by ${user} at node ${id}, led by ${leader.id}`;
-        for (const [call, run] of Object.entries(CALLS)) {
+        for (const [call, run] of Object.entries(SAMPLES)) {
           const refused = (await codeOf(() => run(node.service, { identity }))) === 'PERMISSION_DENIED';
-          assert.is(refused, CALL_PERMISSIONS[call as AdministrationCall] !== user, about(call));
+          assert.is(refused, CALLS[call as AdministrationCall].needs !== user, about(call));
         }
         for (const [action, command] of COMMANDS) {
           const refused = (await codeOf(() => sendCommand(node.service, command, { identity }))) !== 'fine';
@@ -105,7 +105,7 @@ test('each action allows its calls on every node, and no other', async () => {
         assert.equal((await node.service.auth.role(user, { identity })).name, user, 'their own role');
       }
     }
-    for (const run of Object.values(CALLS))
+    for (const run of Object.values(SAMPLES))
       assert.is(await codeOf(() => run(follower.node.service, {})), 'USER_EMPTY');
   } finally {
     await lab.stop();

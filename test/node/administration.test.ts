@@ -7,7 +7,7 @@ import { KvError } from '../../src/foundation/errors.ts';
 import { AuthTable } from '../../src/kv/auth/auth.ts';
 import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
 import { refuseEscalation } from '../../src/node/calls/auth/escalation.ts';
-import { CALL_PERMISSIONS } from '../../src/service/call_permissions.ts';
+import { CALLS } from '../../src/service/calls.ts';
 import { withMiddleware } from '../../src/service/pipeline.ts';
 import { ACTIONS, actionGrant, actionKey, actionOf, parseAction } from '../../src/wire/commands/actions.ts';
 import { checkAuthChange } from '../../src/wire/commands/as_user.ts';
@@ -27,8 +27,8 @@ test('every call of the service says what it needs', () => {
     typeof part === 'function' ? [name] : Object.keys(part).map((call) => `${name}.${call}`),
   );
   assert.ok(calls.length > 35, `${calls.length} calls`);
-  assert.equal(calls.sort(), Object.keys(CALL_PERMISSIONS).sort());
-  const needed = new Set<string>(Object.values(CALL_PERMISSIONS));
+  assert.equal(calls.sort(), Object.keys(CALLS).sort());
+  const needed = new Set<string>(Object.values(CALLS).map(({ needs }) => needs));
   for (const action of ACTIONS) assert.ok(needed.has(action), `no call needs ${action}`);
 });
 

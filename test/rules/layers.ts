@@ -288,7 +288,14 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'client',
     paths: ['src/client/'],
-    mayImport: [...FOUNDATION, ...BYTE_STREAMS, 'src/client/recipes/', 'src/wire/', KEYSPACE],
+    mayImport: [
+      ...FOUNDATION,
+      ...BYTE_STREAMS,
+      'src/client/recipes/',
+      'src/service/calls.ts',
+      'src/wire/',
+      KEYSPACE,
+    ],
     mayImportTypes: [
       'src/kv/',
       'src/service/',

@@ -5,12 +5,11 @@
  * different cluster responds at its addresses (after a restore), the next page request creates a new client.
  */
 
+import { plainCall } from '../../client/cluster/call.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { snapshotOfCluster } from '../../client/cluster/cluster_snapshot.ts';
-import { plainCall } from '../../client/cluster/plain_call.ts';
 import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { readStatuses } from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {
   type LogPage,
@@ -64,8 +63,7 @@ export class ClusterLogSource implements LogSource {
 
   async statuses(signal: AbortSignal): Promise<readonly NodeStatus[]> {
     this.#statusClient ??= this.#connect();
-    const call = plainCall({ opcode: OPCODE.CLUSTER_STATUS, read: readStatuses });
-    return this.#statusClient.call(call, { signal });
+    return this.#statusClient.callByName('clusterStatus', [], { signal });
   }
 
   close(): void {

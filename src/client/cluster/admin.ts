@@ -9,13 +9,8 @@ import { keyAfter } from '../../foundation/record.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import type { MemberAddresses } from '../../service/service.ts';
-import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
-import {
-  readMembers,
-  readStatus,
-  readStatuses,
-  readUpgradeStatus,
-} from '../../wire/client/client_admin_codec.ts';
+import type { ByteReader } from '../../wire/bytes/varint.ts';
+import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readLineage } from '../../wire/client/lineage_codec.ts';
 import { EMPTY_LINEAGE, type Lineage } from '../../wire/messages/lineage.ts';
@@ -29,9 +24,8 @@ import type {
 import { MaintenanceAdmin } from '../maintenance_admin.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { StoreMaintenance } from '../types/maintenance_types.ts';
+import { plainCall } from './call.ts';
 import { ClusterClient } from './cluster_client.ts';
-import { ClusterMaintenance } from './cluster_maintenance.ts';
-import { plainCall } from './plain_call.ts';
 import { TcpChannel } from './tcp_channel.ts';
 
 export interface AdminOptions {
@@ -62,22 +56,22 @@ export class AdminClient implements AsyncDisposable {
 
   constructor(cluster: ClusterClient) {
     this.cluster = cluster;
-    this.maintenance = new MaintenanceAdmin(new ClusterMaintenance(cluster));
+    this.maintenance = new MaintenanceAdmin(cluster.callByName);
     this.upkeep = this.maintenance;
   }
 
   /** Returns the status of whichever node serves the call. */
   status(options: ChannelOptions = {}): Promise<NodeStatus> {
-    return this.cluster.call(plainCall({ opcode: OPCODE.STATUS, read: readStatus }), options);
+    return this.cluster.callByName('status', [], options);
   }
 
   /** Returns the status of every reachable member. */
   clusterStatus(options: ChannelOptions = {}): Promise<NodeStatus[]> {
-    return this.cluster.call(plainCall({ opcode: OPCODE.CLUSTER_STATUS, read: readStatuses }), options);
+    return this.cluster.callByName('clusterStatus', [], options);
   }
 
   members(options: ChannelOptions = {}): Promise<MembersResponse> {
-    return this.cluster.members(options);
+    return this.cluster.callByName('members', [], options);
   }
 
   /** Returns the identity of the cluster's history. Nodes before release 0.3.0 report no terms. */
@@ -102,74 +96,51 @@ export class AdminClient implements AsyncDisposable {
 
   /** Adds a node as a learner and returns its assigned id. */
   async memberAdd(request: MemberAddRequest, options: ChannelOptions = {}): Promise<MemberAddResponse> {
-    const write = (writer: ByteWriter) => {
-      writer.string(request.peerAddress).string(request.clientAddress);
-    };
-    const call = { opcode: OPCODE.MEMBER_ADD, changes: true, write, read: readAdded };
-    const added = await this.cluster.call(plainCall(call), options);
+    const added = await this.cluster.callByName('memberAdd', [request], options);
     this.cluster.endpoints.updateMembers({ ...added, leader: 0 });
     return added;
   }
 
   /** Promotes a caught-up learner to voter. */
   memberPromote(id: number, options: ChannelOptions = {}): Promise<MembersResponse> {
-    return this.changeMember(OPCODE.MEMBER_PROMOTE, id, options);
+    return this.followMembers(this.cluster.callByName('memberPromote', [checkedId(id)], options));
   }
 
   memberRemove(id: number, options: ChannelOptions = {}): Promise<MembersResponse> {
-    return this.changeMember(OPCODE.MEMBER_REMOVE, id, options);
+    return this.followMembers(this.cluster.callByName('memberRemove', [checkedId(id)], options));
   }
 
   /** Changes a member's advertised addresses. An omitted address stays unchanged. */
   memberUpdate(
     id: number,
-    { peerAddress = '', clientAddress = '' }: MemberAddresses,
+    addresses: MemberAddresses,
     options: ChannelOptions = {},
   ): Promise<MembersResponse> {
-    const addresses = (writer: ByteWriter): ByteWriter => writer.string(peerAddress).string(clientAddress);
-    return this.changeMember(OPCODE.MEMBER_UPDATE, id, options, addresses);
+    return this.followMembers(this.cluster.callByName('memberUpdate', [checkedId(id), addresses], options));
   }
 
-  private changeMember(
-    opcode: number,
-    id: number,
-    options: ChannelOptions,
-    writeMore?: (writer: ByteWriter) => void,
-  ): Promise<MembersResponse> {
-    const writeId = idField(id);
-    const write = (writer: ByteWriter): void => {
-      writeId(writer);
-      writeMore?.(writer);
-    };
-    const call = { opcode, changes: true, write, read: readMembers };
-    const changed = this.cluster.call(plainCall(call), options);
-    return changed.then((members) => {
-      // Update the endpoints, so that the next call goes to a current member.
-      this.cluster.endpoints.updateMembers(members);
-      return members;
-    });
+  /** Updates the endpoints, so that the next call goes to a current member. */
+  private async followMembers(change: Promise<MembersResponse>): Promise<MembersResponse> {
+    const members = await change;
+    this.cluster.endpoints.updateMembers(members);
+    return members;
   }
 
   /**
    * Transfers leadership to member `to`, or lets the leader choose if `to` is 0. Returns the new leader's id.
    */
   moveLeader(to = 0, options: ChannelOptions = {}): Promise<number> {
-    const read = (reader: ByteReader) => reader.varint();
-    const call = { opcode: OPCODE.MOVE_LEADER, changes: true, write: idField(to), read };
-    return this.cluster.call(plainCall(call), options);
+    return this.cluster.callByName('moveLeader', [checkedId(to)], options);
   }
 
   /** Returns each member's release, and the conditions that still block new features. */
   upgradeStatus(options: ChannelOptions = {}): Promise<UpgradeStatus> {
-    const write = (writer: ByteWriter) => writer.bool(false);
-    return this.cluster.call(plainCall({ opcode: OPCODE.UPGRADE, write, read: readUpgradeStatus }), options);
+    return this.cluster.callByName('upgrade.status', [], options);
   }
 
   /** Enables the new release's features. The cluster then rejects members that run older releases. */
   finishUpgrade(options: ChannelOptions = {}): Promise<UpgradeStatus> {
-    const write = (writer: ByteWriter) => writer.bool(true);
-    const call = { opcode: OPCODE.UPGRADE, changes: true, write, read: readUpgradeStatus };
-    return this.cluster.call(plainCall(call), options);
+    return this.cluster.callByName('upgrade.finish', [], options);
   }
 
   async close(): Promise<void> {
@@ -181,15 +152,7 @@ export class AdminClient implements AsyncDisposable {
   }
 }
 
-function idField(id: number): (writer: ByteWriter) => void {
-  if (!Number.isSafeInteger(id) || id < 0) {
-    throw new KvError('INVALID_ARGUMENT', `the member id is ${id}, allowed: whole numbers from 0`);
-  }
-  return (writer) => writer.varint(id);
-}
-
-function readAdded(reader: ByteReader): MemberAddResponse {
-  const id = reader.varint();
-  const { clusterId, members } = readMembers(reader);
-  return { id, clusterId, members };
+function checkedId(id: number): number {
+  if (Number.isSafeInteger(id) && id >= 0) return id;
+  throw new KvError('INVALID_ARGUMENT', `the member id is ${id}, allowed: whole numbers from 0`);
 }

@@ -8,7 +8,9 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
+import type { TcpCall } from '../../service/calls.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import { cancelled, onAbort } from '../requests/call_options.ts';
 import type { Reauthentication } from './credentials.ts';
@@ -17,6 +19,7 @@ import type { ConnectionCall, TcpConnection } from './tcp_connection.ts';
 const ATTEMPT_TIMEOUT_MS = 2_000;
 /** The assumed bandwidth (8 Mbit/s) for forwarding a large request between nodes. */
 const SLOW_LINK_BYTES_PER_MS = 1_000;
+const PLAIN_CALL_BYTES = 200;
 
 /** The part of a call that is the same in every attempt. */
 export interface CallRequest<T> {
@@ -193,4 +196,26 @@ export class Call<T> implements ConnectionCall, PendingCall {
     this.ignoreSignal?.();
     return true;
   }
+}
+
+/** Builds the request of a call that has only a few small fields. */
+export function plainCall<Arguments extends unknown[], T>(
+  call: TcpCall<Arguments, T>,
+  ...args: Arguments
+): CallRequest<T> {
+  const { opcode, read, changes = false, preferLeader = changes, attemptTimeoutMs } = call;
+  return {
+    opcode,
+    sizeBytes: PLAIN_CALL_BYTES,
+    preferLeader,
+    changes,
+    repeatable: !changes,
+    retryWhenBehind: false,
+    ...(attemptTimeoutMs !== undefined && { attemptTimeoutMs }),
+    write(writer, timeoutMs) {
+      writer.varint(wireTimeoutMs(timeoutMs));
+      call.write?.(writer, ...args);
+    },
+    read,
+  };
 }

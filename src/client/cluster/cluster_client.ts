@@ -11,16 +11,23 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
-import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { tcpCallOf } from '../../service/calls.ts';
 import { readMembers } from '../../wire/client/client_admin_codec.ts';
-import { type Welcome, wireTimeoutMs } from '../../wire/client/client_codec.ts';
+import type { Welcome } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readLineage } from '../../wire/client/lineage_codec.ts';
 import { cancelled } from '../requests/call_options.ts';
 import { retryPauseMs } from '../retries/retry_pause.ts';
 import { isRetryableElsewhere, type RequestKind } from '../retries/retry_policy.ts';
-import type { ChannelOptions } from '../types/channel.ts';
-import { Call, type CallOwner, type CallRequest, type PendingCall, type RetryState } from './call.ts';
+import type { CallByName, ChannelOptions } from '../types/channel.ts';
+import {
+  Call,
+  type CallOwner,
+  type CallRequest,
+  type PendingCall,
+  plainCall,
+  type RetryState,
+} from './call.ts';
 import { ClientCredentials, type LoginOptions } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
 import type { TcpConnection } from './tcp_connection.ts';
@@ -142,6 +149,12 @@ export class ClusterClient implements CallOwner {
     });
   }
 
+  readonly callByName: CallByName = (name, args, options) => {
+    const tcp = tcpCallOf(name);
+    const timeoutMs = options.timeoutMs ?? tcp.attemptTimeoutMs;
+    return this.call(plainCall(tcp, ...args), { ...options, timeoutMs });
+  };
+
   /**
    * Waits until the deadline for a connection that can open a stream.
    * @throws KvError TIMEOUT, CANCELLED, CLOSED, or a permanent error such as CLUSTER_MISMATCH
@@ -185,10 +198,6 @@ export class ClusterClient implements CallOwner {
 
   get isClosed(): boolean {
     return this.closed;
-  }
-
-  members(options: ChannelOptions): Promise<ReturnType<typeof readMembers>> {
-    return this.call(membersRequest, options);
   }
 
   close(): void {
@@ -434,14 +443,3 @@ function mustWait({ reauthentication, notBeforeMs }: PendingCall, nowMs: number)
   if (reauthentication?.state === 'under way' && reauthentication.connection.usable) return true;
   return nowMs < notBeforeMs;
 }
-
-const membersRequest: CallRequest<ReturnType<typeof readMembers>> = {
-  opcode: OPCODE.MEMBERS,
-  sizeBytes: 0,
-  preferLeader: true,
-  changes: false,
-  repeatable: true,
-  retryWhenBehind: false,
-  write: (writer: ByteWriter, timeoutMs: number) => writer.varint(wireTimeoutMs(timeoutMs)),
-  read: (reader: ByteReader) => readMembers(reader),
-};

@@ -34,13 +34,10 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../wire/messages/messages.ts';
-import type { AuthCalls, Channel, ChannelOptions, LeaseCalls, MaintenanceCalls } from '../types/channel.ts';
+import type { CallByName, Channel, ChannelOptions } from '../types/channel.ts';
 import type { StoreSnapshot } from '../types/snapshot_types.ts';
 import type { CallRequest } from './call.ts';
-import { ClusterAuth } from './cluster_auth.ts';
 import type { ClusterClient } from './cluster_client.ts';
-import { ClusterLeases } from './cluster_leases.ts';
-import { ClusterMaintenance } from './cluster_maintenance.ts';
 import { snapshotOfCluster } from './cluster_snapshot.ts';
 import { watchCluster } from './cluster_watch.ts';
 
@@ -49,17 +46,13 @@ const CALL_OVERHEAD_BYTES = 100;
 
 export class TcpChannel implements Channel {
   readonly needsSession = true;
-  readonly auth: AuthCalls;
-  readonly leases: LeaseCalls;
-  readonly maintenance: MaintenanceCalls;
+  readonly call: CallByName;
   private readonly cluster: ClusterClient;
 
   /** Closing the channel closes the cluster client. */
   constructor(cluster: ClusterClient) {
     this.cluster = cluster;
-    this.auth = new ClusterAuth(cluster);
-    this.leases = new ClusterLeases(cluster);
-    this.maintenance = new ClusterMaintenance(cluster);
+    this.call = cluster.callByName;
   }
 
   write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {

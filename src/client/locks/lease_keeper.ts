@@ -10,8 +10,9 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { LeaseKeepAliveResponse } from '../../wire/messages/messages.ts';
 import { MAX_TIMER_MS } from '../recipes/retry_backoff.ts';
-import type { LeaseCalls } from '../types/channel.ts';
+import type { ChannelOptions } from '../types/channel.ts';
 import type { KeptLease } from '../types/lease_types.ts';
 
 /** Renewing three times per TTL tolerates two lost renewals. */
@@ -26,7 +27,7 @@ const MAX_PAUSE_MS = 1_000;
 const RETRIES_PER_TTL = 20;
 
 export interface LeaseKeeperOptions {
-  readonly calls: Pick<LeaseCalls, 'keepAlive'>;
+  readonly renew: (options: ChannelOptions) => Promise<LeaseKeepAliveResponse>;
   readonly ports: Ports;
   /** Aborts when the store is closed. */
   readonly closed: AbortSignal;
@@ -96,10 +97,10 @@ export class LeaseKeeper implements KeptLease {
   }
 
   #renew(): void {
-    const { calls, ports } = this.#options;
+    const { renew, ports } = this.#options;
     const sentAtMs = ports.clock.monotonicMs();
     const timeoutMs = Math.max(1, Math.min(this.ttlMs / RENEWALS_PER_TTL, this.#expiresMs - sentAtMs));
-    calls.keepAlive(this.id, { timeoutMs }).then(
+    renew({ timeoutMs }).then(
       ({ ttlMs }) => {
         if (this.#stopped) return;
         if (ttlMs === 0) this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has ended`));

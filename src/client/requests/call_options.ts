@@ -39,8 +39,7 @@ export function onAbort(signal: AbortSignal, handler: () => void): () => void {
   }
   handlers.add(handler);
   return () => {
-    if (handlers.delete(handler) && handlers.size === 0)
-      signal.removeEventListener('abort', handlers.run);
+    if (handlers.delete(handler) && handlers.size === 0) signal.removeEventListener('abort', handlers.run);
   };
 }
 

@@ -19,6 +19,7 @@ import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
 import { encodeCommand, hasEmptyWriteId, withWriteId } from '../../wire/commands/command_codec.ts';
+import { wrapChannel } from '../channel_wrappers.ts';
 import { cancelled, GRACE_MS, onAbort } from '../requests/call_options.ts';
 import { unexpectedResult } from '../requests/unexpected_result.ts';
 import type { Channel, ChannelOptions } from '../types/channel.ts';
@@ -40,36 +41,27 @@ export interface SessionOptions {
 export function withSessions(channel: Channel, options: SessionOptions): Channel {
   if (!channel.needsSession) return channel;
   const writer = new SessionWriter(channel, options);
-  return {
+  const startRevision = channel.startRevision?.bind(channel);
+  return wrapChannel(channel, {
     needsSession: false,
-    auth: channel.auth,
-    leases: channel.leases,
-    maintenance: channel.maintenance,
     write: (command, call) => writer.write(command, call),
-    get: (request, call) => channel.get(request, call),
-    scan: (request, call) => channel.scan(request, call),
-    range: (request, call) => channel.range(request, call),
-    watch: (request, call) => channel.watch(request, call),
-    ...(channel.startRevision && {
-      startRevision: (...call) => writer.holdWritesFor(channel.startRevision!(...call)),
-    }),
-    ...(channel.snapshot && { snapshot: channel.snapshot.bind(channel) }),
+    startRevision: startRevision && ((...call) => writer.holdWritesFor(startRevision(...call))),
     close: () => writer.close(),
-  };
+  });
 }
 
+/** A write in the queue. */
 interface Write {
-  command: Uint8Array;
+  readonly command: Uint8Array;
   readonly signal: AbortSignal | undefined;
   readonly deadlineMs: number;
-  /** How many start revisions were requested before this write. */
-  readonly holds: number;
-  readonly resolve: (result: CommandResult) => void;
-  readonly reject: (error: unknown) => void;
   /** How many sessions have expired under this write. */
-  expiries: number;
-  /** The remaining fields are set only while the write is queued. */
-  ignoreSignal: (() => void) | undefined;
+  readonly expiries: number;
+  /** How many start revisions this write waits for. */
+  readonly holds: number;
+  readonly resolve: (result: Promise<CommandResult>) => void;
+  readonly reject: (error: unknown) => void;
+  readonly ignoreSignal: (() => void) | undefined;
   previous: Write | undefined;
   next: Write | undefined;
 }
@@ -100,25 +92,13 @@ class SessionWriter {
 
   write(command: Uint8Array, options: ChannelOptions): MaybePromise<CommandResult> {
     if (!hasEmptyWriteId(command)) return this.#channel.write(command, options);
-    return new Promise((resolve, reject) => {
-      const write: Write = {
-        command,
-        signal: options.signal,
-        deadlineMs: this.#ports.clock.monotonicMs() + (options.timeoutMs ?? this.#timeoutMs),
-        holds: this.#holds,
-        resolve,
-        reject,
-        expiries: 0,
-        ignoreSignal: undefined,
-        previous: undefined,
-        next: undefined,
-      };
-      const isNext = this.#queue.first === undefined && !this.#isHeld(write);
-      const id = isNext ? this.#session.tryBegin() : undefined;
-      if (id !== undefined) return void this.#send(write, id, options);
-      this.#enqueue(write);
-      this.#drain();
-    });
+    const deadlineMs = this.#ports.clock.monotonicMs() + (options.timeoutMs ?? this.#timeoutMs);
+    const isNext = this.#queue.first === undefined && this.#holds === this.#releasedHolds;
+    const id = isNext ? this.#session.tryBegin() : undefined;
+    if (id !== undefined) return this.#send(command, id, options, deadlineMs, 0);
+    const result = this.#enqueue(command, options.signal, deadlineMs, 0);
+    this.#drain();
+    return result;
   }
 
   holdWritesFor(revision: MaybePromise<number>): MaybePromise<number> {
@@ -148,36 +128,56 @@ class SessionWriter {
     return write.holds > this.#releasedHolds;
   }
 
-  /** Settles the write, or queues it again if it can safely be sent in a new session. */
-  async #send(write: Write, id: WriteId, options: ChannelOptions): Promise<void> {
+  /** Sends a write, and queues it again if it can safely be sent in a new session. */
+  async #send(
+    command: Uint8Array,
+    id: WriteId,
+    options: ChannelOptions,
+    deadlineMs: number,
+    expiries: number,
+  ): Promise<CommandResult> {
     try {
-      write.command = withWriteId(write.command, id);
-      write.resolve(await this.#channel.write(write.command, options));
+      return await this.#channel.write(withWriteId(command, id), options);
     } catch (error) {
-      const isExpired = error instanceof KvError && error.code === 'SESSION_EXPIRED';
-      if (isExpired) this.#session.expired(id.session);
-      if (isExpired && !error.maybeApplied && ++write.expiries < MAX_SESSIONS_PER_CALL) this.#enqueue(write);
-      else write.reject(error);
+      if (!(error instanceof KvError) || error.code !== 'SESSION_EXPIRED') throw error;
+      this.#session.expired(id.session);
+      if (error.maybeApplied || expiries + 1 >= MAX_SESSIONS_PER_CALL) throw error;
+      return this.#enqueue(command, options.signal, deadlineMs, expiries + 1);
+    } finally {
+      this.#session.end(id);
+      this.#drain();
     }
-    this.#session.end(id);
-    this.#drain();
   }
 
-  #enqueue(write: Write): void {
-    const { signal } = write;
-    if (signal?.aborted) {
-      write.reject(cancelled(false));
-      return;
-    }
-    this.#queue.add(write);
-    write.ignoreSignal = signal && onAbort(signal, () => this.#refuse(write, cancelled(false)));
-    this.#sweepBy(write.deadlineMs);
+  #enqueue(
+    command: Uint8Array,
+    signal: AbortSignal | undefined,
+    deadlineMs: number,
+    expiries: number,
+  ): Promise<CommandResult> {
+    return new Promise((resolve, reject) => {
+      if (signal?.aborted) throw cancelled(false);
+      const write: Write = {
+        command,
+        signal,
+        deadlineMs,
+        expiries,
+        // A retry was sent before any start revision that is pending now was requested.
+        holds: expiries === 0 ? this.#holds : 0,
+        resolve,
+        reject,
+        ignoreSignal: signal && onAbort(signal, () => this.#refuse(write, cancelled(false))),
+        previous: undefined,
+        next: undefined,
+      };
+      this.#queue.add(write);
+      this.#sweepBy(deadlineMs);
+    });
   }
 
   #dequeue(write: Write): void {
     this.#queue.remove(write);
     write.ignoreSignal?.();
-    write.ignoreSignal = undefined;
     if (this.#queue.first !== undefined) return;
     this.#sweep?.timer.cancel();
     this.#sweep = undefined;
@@ -200,8 +200,9 @@ class SessionWriter {
       if (timeoutMs <= 0) this.#refuse(write, this.#timeoutOf(write));
       else {
         this.#dequeue(write);
-        const options = { timeoutMs: Math.max(1, timeoutMs), signal: write.signal };
-        void this.#send(write, this.#session.tryBegin()!, options);
+        const { command, signal, deadlineMs, expiries } = write;
+        const options = { timeoutMs: Math.max(1, timeoutMs), signal };
+        write.resolve(this.#send(command, this.#session.tryBegin()!, options, deadlineMs, expiries));
       }
     }
     this.#draining = false;

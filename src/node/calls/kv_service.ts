@@ -17,7 +17,7 @@ import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Member, RaftCore } from '../../raft/types.ts';
 import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { type Passwords, ScryptPasswords } from '../../security/passwords.ts';
-import type { AdministrationCall } from '../../service/call_permissions.ts';
+import type { AdministrationCall } from '../../service/calls.ts';
 import type {
   AuthService,
   CallOptions,

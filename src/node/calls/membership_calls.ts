@@ -4,7 +4,7 @@ import { isPeerAddress, resolveWildcard } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { isAddress } from '../../foundation/settings/config.ts';
 import type { RaftCore } from '../../raft/types.ts';
-import type { AdministrationCall } from '../../service/call_permissions.ts';
+import type { AdministrationCall } from '../../service/calls.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, MemberAddresses } from '../../service/service.ts';
 import type { MemberAddRequest, MemberAddResponse, MembersResponse } from '../../wire/messages/messages.ts';

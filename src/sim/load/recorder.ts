@@ -33,7 +33,7 @@ import type { ContentionRecord } from '../history/guarantees/contention_check.ts
 import type { MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
 import type { PermissionRecord } from '../history/guarantees/permission_check.ts';
 import type { DirectCalls } from './direct_calls.ts';
-import { type ChannelObserver, RecordingChannel } from './recording_channel.ts';
+import { type ChannelObserver, recordingChannel } from './recording_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';
 
 const decoder = new TextDecoder();
@@ -134,7 +134,7 @@ export class ClientRecorder implements ChannelObserver {
 
   /** Wraps a channel so that its traffic is recorded. Pass the result to the store. */
   listen(channel: Channel): Channel {
-    return new RecordingChannel(channel, this);
+    return recordingChannel(channel, this);
   }
 
   /**

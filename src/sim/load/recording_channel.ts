@@ -1,17 +1,8 @@
 /** Wraps a Store's channel so that the client's recorder sees details that the Store does not expose. */
-import type { Channel, ChannelOptions } from '../../client/types/channel.ts';
-import type { MaybePromise } from '../../foundation/record.ts';
-import type { CommandResult } from '../../kv/model/command.ts';
-import type {
-  GetRequest,
-  GetResponse,
-  RangeRequest,
-  RangeResponse,
-  ScanPageRequest,
-  ScanPageResponse,
-  WatchBatch,
-  WatchRequest,
-} from '../../wire/messages/messages.ts';
+import { type Interceptor, interceptChannel, type KeyCall } from '../../client/channel_wrappers.ts';
+import type { Channel } from '../../client/types/channel.ts';
+import type { AnswerOf } from '../../service/calls.ts';
+import type { WatchBatch } from '../../wire/messages/messages.ts';
 import type { OperationRecord, StepResult, WatcherRecord } from '../history/events/observations.ts';
 
 /** Observes the traffic on a channel. */
@@ -27,61 +18,30 @@ export interface ChannelObserver {
 }
 
 /** Forwards every call and reports the traffic to the recorder. */
-export class RecordingChannel implements Channel {
-  readonly needsSession: boolean;
-  readonly #channel: Channel;
-  readonly #client: ChannelObserver;
-
-  constructor(channel: Channel, client: ChannelObserver) {
-    this.#channel = channel;
-    this.#client = client;
-    this.needsSession = channel.needsSession;
-  }
-
-  async write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
-    const operation = this.#client.sent(command);
-    const result = await this.#channel.write(command, options);
-    if (operation !== undefined) {
-      operation.revision = result.revision;
-      if (operation.kind === 'batch' && result.type === 'txn')
-        operation.results = result.results.flatMap(batchResult);
-    }
-    return result;
-  }
-
-  get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
-    return this.#read(this.#channel.get(request, options));
-  }
-
-  scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse> {
-    return this.#read(this.#channel.scan(request, options));
-  }
-
-  range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
-    return this.#read(this.#channel.range(request, options));
-  }
-
-  async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch, void, undefined> {
-    const record = this.#client.openingWatch();
-    // Add the filters here, because the recorder does not pass them through the Store.
-    const filteredRequest = record?.filters === undefined ? request : { ...request, filters: record.filters };
-    for await (const batch of this.#channel.watch(filteredRequest, options)) {
-      if (record !== undefined) this.#client.batch(record, batch);
-      yield batch;
-    }
-  }
-
-  close(): Promise<void> {
-    return this.#channel.close();
-  }
-
-  async #read<T extends { readonly revision: number }>(response: MaybePromise<T>): Promise<T> {
-    const operation = this.#client.reading();
-    const answer = await response;
-    if (operation !== undefined) operation.revision = answer.revision;
-    this.#client.saw(answer.revision);
+export function recordingChannel(channel: Channel, client: ChannelObserver): Channel {
+  const record: Interceptor = async (name, request, options, proceed) => {
+    const operation = request instanceof Uint8Array ? client.sent(request) : client.reading();
+    const answer = await proceed(options);
+    const seen: AnswerOf<KeyCall> = answer;
+    if (operation !== undefined) operation.revision = seen.revision;
+    if (name !== 'write') client.saw(seen.revision);
+    else if (operation?.kind === 'batch' && 'type' in seen && seen.type === 'txn')
+      operation.results = seen.results.flatMap(batchResult);
     return answer;
-  }
+  };
+  return interceptChannel(channel, record, {
+    // `openingWatch` pairs a watch with its record, so the watch must reach this channel without a wait.
+    startRevision: undefined,
+    async *watch(request, options) {
+      const watcher = client.openingWatch();
+      // Add the filters here, because the recorder does not pass them through the Store.
+      const filtered = watcher?.filters === undefined ? request : { ...request, filters: watcher.filters };
+      for await (const batch of channel.watch(filtered, options)) {
+        if (watcher !== undefined) client.batch(watcher, batch);
+        yield batch;
+      }
+    },
+  });
 }
 
 function batchResult(result: { type: string; deleted?: number }): StepResult[] {

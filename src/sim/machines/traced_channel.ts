@@ -2,20 +2,16 @@
  * Wraps a store's channel and records every call and its outcome in the trace. Requests and responses pass
  * through unchanged.
  */
-import type { AuthCalls, Channel, ChannelOptions, LeaseCalls } from '../../client/types/channel.ts';
+import {
+  firstKeyOf,
+  type Interceptor,
+  interceptChannel,
+  type KeyCall,
+  type RequestOf,
+} from '../../client/channel_wrappers.ts';
+import type { Channel } from '../../client/types/channel.ts';
 import { KvError } from '../../foundation/errors.ts';
-import type { MaybePromise } from '../../foundation/record.ts';
-import type { CommandResult } from '../../kv/model/command.ts';
-import type {
-  GetRequest,
-  GetResponse,
-  RangeRequest,
-  RangeResponse,
-  ScanPageRequest,
-  ScanPageResponse,
-  WatchBatch,
-  WatchRequest,
-} from '../../wire/messages/messages.ts';
+import type { AnswerOf } from '../../service/calls.ts';
 import type { Lane, Trace } from '../core/trace.ts';
 import {
   describeCommand,
@@ -28,99 +24,43 @@ import {
   describeScanResponse,
 } from '../timeline/call_text.ts';
 
-export class TracedChannel implements Channel {
-  readonly needsSession: boolean;
-  readonly auth: AuthCalls | undefined;
-  readonly leases: LeaseCalls | undefined;
-  readonly startRevision?: NonNullable<Channel['startRevision']>;
-  readonly #inner: Channel;
-  readonly #trace: Trace;
-  readonly #lane: Lane;
-  #calls = 0;
+const TEXTS: {
+  readonly [Name in KeyCall]: [(request: RequestOf<Name>) => string, (answer: AnswerOf<Name>) => string];
+} = {
+  write: [describeCommand, describeResult],
+  get: [describeGet, describeGetResponse],
+  scan: [describeScan, describeScanResponse],
+  range: [describeRange, describeRangeResponse],
+};
 
-  constructor(inner: Channel, trace: Trace, lane: Lane) {
-    this.#inner = inner;
-    this.needsSession = inner.needsSession;
-    this.auth = inner.auth;
-    this.leases = inner.leases;
-    if (inner.startRevision) this.startRevision = inner.startRevision.bind(inner);
-    this.#trace = trace;
-    this.#lane = lane;
-  }
+const sizeOf = (request: RequestOf<KeyCall>): number =>
+  (request instanceof Uint8Array ? request : firstKeyOf(request)).length;
 
-  write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
-    const text = this.#trace.recording ? describeCommand(command) : undefined;
-    return this.#traceCall(
-      'write',
-      text,
-      command.length,
-      this.#inner.write(command, options),
-      describeResult,
-    );
-  }
-
-  get(request: GetRequest, options: ChannelOptions): Promise<GetResponse> {
-    const text = this.#trace.recording ? describeGet(request) : undefined;
-    return this.#traceCall(
-      'get',
-      text,
-      request.key.length,
-      this.#inner.get(request, options),
-      describeGetResponse,
-    );
-  }
-
-  scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
-    const text = this.#trace.recording ? describeScan(request) : undefined;
-    return this.#traceCall(
-      'scan',
-      text,
-      request.start.length,
-      this.#inner.scan(request, options),
-      describeScanResponse,
-    );
-  }
-
-  range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
-    const text = this.#trace.recording ? describeRange(request) : undefined;
-    return this.#traceCall(
-      'range',
-      text,
-      request.key.length,
-      this.#inner.range(request, options),
-      describeRangeResponse,
-    );
-  }
-
-  watch(request: WatchRequest, options: ChannelOptions): AsyncIterable<WatchBatch> {
-    this.#trace.add('invoke', this.#lane, 'watch');
-    return this.#inner.watch(request, options);
-  }
-
-  close(): Promise<void> {
-    return this.#inner.close();
-  }
-
-  async #traceCall<T>(
-    kind: string,
-    text: string | undefined,
-    size: number,
-    answer: MaybePromise<T>,
-    describe: (value: T) => string,
-  ): Promise<T> {
-    const call = ++this.#calls;
-    this.#trace.add('invoke', this.#lane, kind, size, undefined, call, text);
+export function tracedChannel(channel: Channel, trace: Trace, lane: Lane): Channel {
+  let calls = 0;
+  const traceCall: Interceptor = async (name, request, options, proceed) => {
+    const [describeRequest, describeAnswer] = TEXTS[name];
+    const text = trace.recording ? describeRequest(request) : undefined;
+    const pending = proceed(options);
+    const call = ++calls;
+    trace.add('invoke', lane, name, sizeOf(request), undefined, call, text);
     try {
-      const value = await answer;
-      const done = text === undefined ? undefined : `${text}: ${describe(value)}`;
-      this.#trace.add('ok', this.#lane, kind, 0, undefined, call, done);
-      return value;
+      const answer = await pending;
+      const done = text === undefined ? undefined : `${text}: ${describeAnswer(answer)}`;
+      trace.add('ok', lane, name, 0, undefined, call, done);
+      return answer;
     } catch (error) {
       const code = error instanceof KvError ? error.code : 'error';
       const unknown = error instanceof KvError && error.maybeApplied;
       const outcome = text === undefined ? undefined : `${text}: ${code}`;
-      this.#trace.add(unknown ? 'info' : 'fail', this.#lane, code, 0, undefined, call, outcome);
+      trace.add(unknown ? 'info' : 'fail', lane, code, 0, undefined, call, outcome);
       throw error;
     }
-  }
+  };
+  return interceptChannel(channel, traceCall, {
+    watch(request, options) {
+      trace.add('invoke', lane, 'watch');
+      return channel.watch(request, options);
+    },
+  });
 }

@@ -6,13 +6,7 @@
 
 import { BatchQueue, watchBatches } from '../../api/watch_batches.ts';
 import { chunksUntilAborted, withSignalAndTimeout } from '../../client/requests/call_options.ts';
-import type {
-  AuthCalls,
-  Channel,
-  ChannelOptions,
-  LeaseCalls,
-  MaintenanceCalls,
-} from '../../client/types/channel.ts';
+import type { CallByName, Channel, ChannelOptions } from '../../client/types/channel.ts';
 import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
@@ -25,6 +19,7 @@ import {
 } from '../../foundation/record.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../../foundation/slab.ts';
 import type { Command, CommandResult, KvEvent } from '../../kv/model/command.ts';
+import { methodOf, tcpCallOf } from '../../service/calls.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { CallOptions, LocalService } from '../../service/service.ts';
 import type {
@@ -40,9 +35,6 @@ import type {
 
 export class EmbeddedChannel implements Channel {
   readonly needsSession = false;
-  readonly auth: AuthCalls;
-  readonly leases: LeaseCalls;
-  readonly maintenance: MaintenanceCalls;
   readonly #service: LocalService;
   readonly #stop: () => Promise<void>;
   readonly #timers: Timers | undefined;
@@ -54,38 +46,13 @@ export class EmbeddedChannel implements Channel {
   constructor(service: LocalService, stop: () => Promise<void>, timers?: Timers) {
     this.#service = service;
     this.#timers = timers;
-    const { auth, leases, quotas } = service;
-    this.auth = {
-      change: (request, options) => this.#call(options, true, (trusted) => auth.change(request, trusted)),
-      status: (options) => this.#call(options, false, (trusted) => auth.status(trusted)),
-      user: (name, options) => this.#call(options, false, (trusted) => auth.user(name, trusted)),
-      users: (options) => this.#call(options, false, (trusted) => auth.users(trusted)),
-      role: (name, options) => this.#call(options, false, (trusted) => auth.role(name, trusted)),
-      roles: (options) => this.#call(options, false, (trusted) => auth.roles(trusted)),
-    };
-    this.leases = {
-      keepAlive: (lease, options) =>
-        this.#call(options, false, (trusted) => leases.keepAlive(lease, trusted)),
-      timeToLive: (lease, withKeys, options) =>
-        this.#call(options, false, (trusted) => leases.timeToLive(lease, withKeys, trusted)),
-      list: (options) => this.#call(options, false, (trusted) => leases.list(trusted)),
-    };
-    this.maintenance = {
-      compact: (request, options) =>
-        this.#call(options, true, (trusted) => service.compact(request, trusted)),
-      hash: (request, options) => this.#call(options, false, (trusted) => service.hash(request, trusted)),
-      clusterHash: (options) => this.#call(options, false, (trusted) => service.clusterHash(trusted)),
-      alarms: (options) => this.#call(options, false, (trusted) => service.alarms(trusted)),
-      changeAlarm: (action, alarm, options) =>
-        this.#call(options, true, (trusted) => service.changeAlarm(action, alarm, trusted)),
-      quotas: (options) => this.#call(options, false, (trusted) => quotas.list(trusted)),
-      changeQuota: ({ prefix, limits }, options) =>
-        this.#call(options, true, (trusted) =>
-          limits === undefined ? quotas.remove(prefix, trusted) : quotas.set(prefix, limits, trusted),
-        ),
-    };
     this.#stop = stop;
   }
+
+  readonly call: CallByName = (name, args, options) =>
+    this.#call(options, tcpCallOf(name).changes === true, (trusted) =>
+      methodOf(this.#service, name)(...args, trusted),
+    );
 
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
     const call = decoded === undefined ? TRUSTED : BORROWING;
@@ -153,7 +120,7 @@ export class EmbeddedChannel implements Channel {
   async #call<T>(
     options: ChannelOptions,
     mutates: boolean,
-    call: (options: CallOptions) => Promise<T>,
+    call: (options: CallOptions) => MaybePromise<T>,
   ): Promise<T> {
     this.#pendingCalls++;
     try {

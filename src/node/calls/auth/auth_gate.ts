@@ -12,7 +12,7 @@ import { checkCommandAccess, checkReadAccess } from '../../../kv/auth/auth_check
 import type { AuthChange } from '../../../kv/model/auth_types.ts';
 import type { PlainCommand, Refusal } from '../../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
-import { type AdministrationCall, CALL_PERMISSIONS } from '../../../service/call_permissions.ts';
+import { type AdministrationCall, CALLS } from '../../../service/calls.ts';
 import { type Identity, UNKNOWN_USER_GENERATION } from '../../../service/identity.ts';
 import type { MayAccess } from '../../../service/limits/quota_rate_limiter.ts';
 import type { AuthRequest } from '../../../wire/messages/messages.ts';
@@ -102,7 +102,7 @@ export class AuthGate {
   checkCall(identity: Identity | undefined, call: AdministrationCall): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
-    const action = CALL_PERMISSIONS[call];
+    const action = CALLS[call].needs;
     if (user === '' || hasAction(this.auth.permissionsOf(user), action)) return;
     const message = `permission denied: this needs the action ${action}, or the role root`;
     throw new KvError('PERMISSION_DENIED', message);

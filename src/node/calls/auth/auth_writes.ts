@@ -7,7 +7,7 @@
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import type { PlainCommand } from '../../../kv/model/command.ts';
-import { COMMAND_CALLS } from '../../../service/call_permissions.ts';
+import { COMMAND_CALLS } from '../../../service/calls.ts';
 import type { Identity } from '../../../service/identity.ts';
 import { resolveAdminIdentity } from './administration.ts';
 import type { AuthGate } from './auth_gate.ts';
