@@ -1,8 +1,6 @@
 /**
- * Sends Raft messages, and delays a commit notice if the next append is likely to carry it.
- *
- * - After a large batch: a follower then applies one batch while its disk syncs the next.
- * - While writes follow each other closely: this halves the messages per write.
+ * Sends Raft messages. After a large batch it delays the commit notice, which the next append is likely to
+ * carry: a follower then applies one batch while its disk syncs the next.
  *
  * Invariants: to Raft this is a network that delays or loses an empty append. Messages to a peer keep their
  * order. A peer that forwards calls gets its notices at once, because its callers wait for them.
@@ -12,12 +10,6 @@ import type { Message, NodeId, Ready } from '../../raft/types.ts';
 
 const LARGE_COMMIT_BYTES = 64 * 1024;
 const LARGE_COMMIT_DELAY_MS = 5;
-/** An append within this time of a commit extends a streak. */
-const STREAK_GAP_MS = 1;
-/** Longer than the gap, because a timer can fire up to a millisecond early. */
-const STREAK_DELAY_MS = 2;
-/** A writer that waits for a follower between writes meets a delay at most once in this many writes. */
-const MIN_STREAK = 8;
 /** How long after its last request a peer counts as forwarding. */
 const FORWARDING_MS = 1_000;
 
@@ -27,9 +19,6 @@ export class RaftOutbox {
   readonly #timers: Timers;
   readonly #delayed = new Map<NodeId, { readonly notice: Message; readonly timer: TimerHandle }>();
   readonly #lastRequestMs = new Map<NodeId, number>();
-  /** The time of the last commit, until an append follows it. */
-  #committedMs: number | undefined;
-  #streak = 0;
 
   constructor(transmit: (message: Message) => void, clock: Clock, timers: Timers) {
     this.#transmit = transmit;
@@ -40,22 +29,11 @@ export class RaftOutbox {
   sendReady({ messages, committed }: Pick<Ready, 'messages' | 'committed'>): void {
     let committedBytes = 0;
     for (const entry of committed) committedBytes += entry.data.length;
-    this.#trackStreak(messages, committedBytes > 0);
-    const isLarge = committedBytes >= LARGE_COMMIT_BYTES;
-    const delays = isLarge || (committedBytes > 0 && this.#streak >= MIN_STREAK);
+    const delays = committedBytes >= LARGE_COMMIT_BYTES;
     for (const message of messages) {
-      if (delays && this.#mayDelay(message))
-        this.#delay(message, isLarge ? LARGE_COMMIT_DELAY_MS : STREAK_DELAY_MS);
+      if (delays && this.#mayDelay(message)) this.#delay(message);
       else this.send(message);
     }
-  }
-
-  #trackStreak(messages: readonly Message[], commits: boolean): void {
-    if (this.#committedMs !== undefined && messages.some(carriesEntries)) {
-      this.#streak = this.#clock.monotonicMs() - this.#committedMs < STREAK_GAP_MS ? this.#streak + 1 : 0;
-      this.#committedMs = undefined;
-    }
-    if (commits && messages.length > 0) this.#committedMs = this.#clock.monotonicMs();
   }
 
   send(message: Message): void {
@@ -76,10 +54,10 @@ export class RaftOutbox {
   }
 
   /** A newer notice replaces an older one and keeps its timer. */
-  #delay(notice: Message, delayMs: number): void {
+  #delay(notice: Message): void {
     const timer =
       this.#delayed.get(notice.to)?.timer ??
-      this.#timers.after(delayMs, () => {
+      this.#timers.after(LARGE_COMMIT_DELAY_MS, () => {
         const newest = this.#takeDelayed(notice.to);
         if (newest !== undefined) this.#transmit(newest);
       });
@@ -98,8 +76,4 @@ export class RaftOutbox {
   close(): void {
     for (const peer of this.#delayed.keys()) this.#takeDelayed(peer);
   }
-}
-
-function carriesEntries(message: Message): boolean {
-  return message.type === 'appendRequest' && message.entries.length > 0;
 }
