@@ -45,7 +45,6 @@ export function tablesSettings(config: StorageConfig): TablesTreeSettings {
     blockSizeBytes,
     tableSizeBytes,
     ...(blockCacheBytes === undefined ? automaticCache(processMemory()) : { blockCacheBytes }),
-    fitsInMemory: (bytes) => bytes < processMemory().availableBytes(),
     compression,
     compactionRateBytes: config.compactionRateBytes ?? DEFAULT_SETTINGS.compactionRateBytes,
     levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * config.memtableSizeBytes,

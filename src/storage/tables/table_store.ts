@@ -40,7 +40,6 @@ interface TableStoreOptions {
   readonly ports: Ports;
   readonly blockCacheBytes: number;
   readonly cacheMayGrow?: (() => boolean) | undefined;
-  readonly fitsInMemory?: ((bytes: number) => boolean) | undefined;
 }
 
 /** An atomic change to the store. */
@@ -109,7 +108,6 @@ export class TableStore {
       ports,
       cacheBytes: options.blockCacheBytes,
       cacheMayGrow: options.cacheMayGrow,
-      fitsInMemory: options.fitsInMemory,
     });
     try {
       await openAll(

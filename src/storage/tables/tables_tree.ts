@@ -52,8 +52,6 @@ export interface TablesTreeSettings {
   readonly blockCacheBytes: number;
   /** Polled while the cache grows. The cache keeps its size while this returns false. */
   readonly cacheMayGrow?: (() => boolean) | undefined;
-  /** Returns whether files of this size fit in the page cache. Default: never. */
-  readonly fitsInMemory?: ((bytes: number) => boolean) | undefined;
   readonly compression: 'none' | 'lz4';
   /** Compaction rate limit in bytes per second when there is no backlog. */
   readonly compactionRateBytes: number;
@@ -140,8 +138,8 @@ export class TablesTree implements Tree {
     const settings: TablesTreeSettings = { ...DEFAULT_SETTINGS, ...options.settings };
     const { disk, path, ports } = options;
     try {
-      const { blockCacheBytes, cacheMayGrow, fitsInMemory } = settings;
-      const store = await TableStore.open({ disk, path, ports, blockCacheBytes, cacheMayGrow, fitsInMemory });
+      const { blockCacheBytes, cacheMayGrow } = settings;
+      const store = await TableStore.open({ disk, path, ports, blockCacheBytes, cacheMayGrow });
       const tree = new TablesTree(options, settings, store);
       tree.#compactor.wake();
       return tree;

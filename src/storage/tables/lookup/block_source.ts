@@ -24,7 +24,6 @@ import {
   SCRATCH_STORED,
   type TableMemory,
 } from './table_memory.ts';
-import type { TableWarmer } from './table_warmer.ts';
 
 const RAW_LENGTH_BYTES = 4;
 
@@ -37,25 +36,17 @@ export class BlockSource {
   readonly #cache: BlockCache;
   readonly #checksum: BlockChecksum;
   readonly #budget: ReadBudget;
-  readonly #warmer: TableWarmer;
   /** (address, bytes) pairs allocated for blocks too large for the scratch area. */
   #tempAllocations: number[] = [];
   /** In-flight block reads, keyed by index entry address. */
   readonly #pendingReads = new Map<number, Promise<Uint8Array>>();
 
-  constructor(
-    memory: TableMemory,
-    scratch: number,
-    cache: BlockCache,
-    budget: ReadBudget,
-    warmer: TableWarmer,
-  ) {
+  constructor(memory: TableMemory, scratch: number, cache: BlockCache, budget: ReadBudget) {
     this.#memory = memory;
     this.#scratch = scratch;
     this.#cache = cache;
     this.#checksum = new BlockChecksum(memory.wasm, scratch + SCRATCH_CHECKSUM);
     this.#budget = budget;
-    this.#warmer = warmer;
   }
 
   /**
@@ -70,7 +61,7 @@ export class BlockSource {
     this.syncReads++;
     const startMs = this.#budget.startMs();
     const bytesRead = table.file.readSync(stored, this.#field(entry, INDEX_ENTRY.offset));
-    if (this.#budget.recordRead(startMs, length)) this.#warmer.recordSlowRead(table);
+    this.#budget.recordRead(startMs, length);
     this.#check(table, entry, stored, bytesRead, this.#checksum.of(place, length - 4));
     return this.#unpack(table, entry, place, length);
   }
@@ -87,7 +78,6 @@ export class BlockSource {
     this.asyncReads++;
     const read = this.#read(table, entry).finally(() => this.#pendingReads.delete(entry));
     this.#pendingReads.set(entry, read);
-    this.#warmer.recordSlowRead(table);
     return read;
   }
 
@@ -225,8 +215,8 @@ export class ReadBudget {
     return this.#clock.monotonicMs();
   }
 
-  /** Records a synchronous read of `bytes` bytes that began at `startMs`. Returns whether it was slow. */
-  recordRead(startMs: number, bytes = 0): boolean {
+  /** Records a synchronous read of `bytes` bytes that began at `startMs`. */
+  recordRead(startMs: number, bytes = 0): void {
     const nowMs = this.#clock.monotonicMs();
     const tookMs = nowMs - startMs;
     const slow = tookMs > SLOW_MS + bytes / COPY_BYTES_PER_MS ? 1 : 0;
@@ -234,6 +224,5 @@ export class ReadBudget {
     this.#history = ((this.#history << 1) | slow) & ((1 << WINDOW) - 1);
     if (slow === 1 && this.#slowCount >= COLD_THRESHOLD)
       this.#coldUntilMs = nowMs + Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, tookMs * PAUSE_FACTOR));
-    return slow === 1;
   }
 }

@@ -14,14 +14,12 @@ import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';
 import type { IndexView } from '../format/index_section.ts';
-import { totalFileBytes } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import { BlockCache, ENTRY_BYTES } from './block_cache.ts';
 import { BlockSource, ReadBudget } from './block_source.ts';
 import { DAMAGED, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
 import { type OpenTable, openTable, type TableDamage } from './open_table.ts';
 import { MAX_KEY_BYTES, TableMemory } from './table_memory.ts';
-import { TableWarmer } from './table_warmer.ts';
 
 interface TableSetOptions {
   readonly disk: Disk;
@@ -31,8 +29,6 @@ interface TableSetOptions {
   /** Block cache capacity. 0 disables the cache. */
   readonly cacheBytes: number;
   readonly cacheMayGrow?: (() => boolean) | undefined;
-  /** Returns whether files of this size fit in the page cache. Default: never. */
-  readonly fitsInMemory?: ((bytes: number) => boolean) | undefined;
   readonly build?: WasmBuild;
 }
 
@@ -73,7 +69,6 @@ export class TableSet {
   readonly #scratch: LookupScratch;
   readonly #cache: BlockCache;
   readonly #budget: ReadBudget;
-  readonly #warmer: TableWarmer;
   readonly #source: BlockSource;
   readonly #tables = new Map<number, OpenTable>();
   readonly #byAddress = new Map<number, OpenTable>();
@@ -93,12 +88,7 @@ export class TableSet {
     this.#scratch = new LookupScratch(this.memory, scratch);
     this.#cache = new BlockCache(this.memory, options.cacheBytes, options.cacheMayGrow);
     this.#budget = new ReadBudget(options.ports.clock);
-    this.#warmer = new TableWarmer(
-      options.ports.clock,
-      () =>
-        options.fitsInMemory?.(totalFileBytes([...this.#tables.values()].map(({ info }) => info))) === true,
-    );
-    this.#source = new BlockSource(this.memory, scratch, this.#cache, this.#budget, this.#warmer);
+    this.#source = new BlockSource(this.memory, scratch, this.#cache, this.#budget);
     this.#current = new TableVersion(this.memory, []);
     this.memory.publish(this.#current.address);
   }
@@ -402,9 +392,8 @@ export class TableSet {
       this.onClosed(fileNumber);
       this.#finishOp();
     };
-    const close = (): Promise<void> => table.file.close();
     // Ignore close errors: the file is read-only, and the descriptor is released either way.
-    (this.#warmer.forget(table)?.then(close) ?? close()).then(closed, closed);
+    table.file.close().then(closed, closed);
   }
 
   #finishOp(): void {
