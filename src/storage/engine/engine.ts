@@ -33,7 +33,6 @@ import { IdleMemory, type Layer, Layers } from './engine_layers.ts';
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
-import { MemtableRetention } from './memtable_retention.ts';
 import { NEWEST, Prefetch } from './prefetch.ts';
 import { memtablePressure, SpaceGate, WriteThrottle } from './write_throttle.ts';
 
@@ -50,8 +49,6 @@ export interface StorageEngineOptions {
   readonly ports: Ports;
   /** Serves point reads from the newest flushed memtable. REQUIRES: the tree has `getNow`. Default false. */
   readonly retainsFlushed?: boolean;
-  /** Returns whether this many flushed memtables, at least two, may be retained. Default: never. */
-  readonly mayRetain?: (memtables: number) => boolean;
   /** The memtable pool. By default the engine creates its own. */
   readonly pool?: MemtablePool;
   /** State shared with reader threads. */
@@ -104,8 +101,7 @@ export class StorageEngine implements Engine {
         config.maxFrozenMemtables + 1,
         (memtable) => shared?.forget(memtable),
       );
-    const retention = new MemtableRetention(options.mayRetain ?? (() => false));
-    this.#layers = new Layers(pool, ports.timers, retention, shared);
+    this.#layers = new Layers(pool, ports.timers, shared);
     this.#active = this.#layers.active;
     this.#layers.ceiling = tree.largestKey?.();
     this.#prefetch = new Prefetch(tree, this.#layers, this, options.maxLoadedBytes);
