@@ -12,7 +12,7 @@ import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { CallOptions, Service } from '../service/service.ts';
-import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { watchBatches } from './watch_batches.ts';
 import { write } from './write.ts';
 

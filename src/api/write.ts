@@ -9,7 +9,7 @@ import { KvError } from '../foundation/errors.ts';
 import type { Command, CommandResult, FailedResult, WriteId } from '../kv/model/command.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
-import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 
 const FINGERPRINT_BYTES = 6;
 

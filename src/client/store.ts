@@ -10,7 +10,7 @@
 import { KvError } from '../foundation/errors.ts';
 import type { StoredRecord } from '../foundation/record.ts';
 import type { CommandResult, Operation } from '../kv/model/command.ts';
-import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';
 import { AuthAdmin } from './auth_admin.ts';
 import { checkedCodec } from './codecs.ts';

@@ -6,7 +6,7 @@ import type { MaybePromise } from '../foundation/record.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { checkLeaseId } from '../wire/commands/lease_codec.ts';
-import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';
 import { checkedLease, checkTtl } from './requests/operations.ts';
 import { unexpectedResult } from './requests/unexpected_result.ts';

@@ -7,7 +7,7 @@
  */
 import { compareKeys } from '../foundation/record.ts';
 
-export interface PrefixEntry<T> {
+interface PrefixEntry<T> {
   readonly prefix: Uint8Array;
   /** Maintained by the index. */
   parent: T | undefined;

@@ -23,7 +23,7 @@ export interface SessionState {
   readonly results: readonly SessionResultState[];
 }
 
-export interface SessionResultState {
+interface SessionResultState {
   readonly sequence: number;
   readonly result: CommandResult;
   readonly fingerprint?: number;
@@ -35,7 +35,7 @@ export interface SessionResultState {
  */
 export const MAX_CACHED_RESULT_BYTES = 512 * 1024;
 /** Maximum size of cached results across all sessions. */
-export const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
+const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
 
 const KEY_REUSED = 'the Idempotency-Key of this write was used for another one; use the next sequence';
 

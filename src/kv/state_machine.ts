@@ -14,7 +14,7 @@ import type { KeyVersion, KvEngine, LoadRange, LoadRequest } from '../storage/en
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
 import { checkCommandAccess, type LeaseKeys } from './auth/auth_check.ts';
-import { KeyWriter } from './key_writer.ts';
+import { KeyWriter, VersionCache } from './key_writer.ts';
 import { LeaseTable } from './lease_table.ts';
 import { Leases } from './leases.ts';
 import type { AuthState } from './model/auth_types.ts';
@@ -48,7 +48,6 @@ import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_colle
 import { failed, type SessionState, SessionTable } from './sessions.ts';
 import { TimeIndex, type TimeRows } from './time_index.ts';
 import { Transactions } from './transactions.ts';
-import { VersionCache } from './version_cache.ts';
 
 interface StateMachineOptions {
   readonly engine: KvEngine;

@@ -32,11 +32,19 @@ import type {
   TouchOp,
   TouchResult,
   TxnBody,
+  TxnOp,
   TxnResult,
   WriteCommand,
 } from './model/command.ts';
 import { equalKeys, hashKey } from './model/keyspace.ts';
-import { recordBytes, type StateMachineLimits } from './model/limits.ts';
+import {
+  MAX_KEY_BYTES,
+  MAX_TXN_DEPTH,
+  MAX_TXN_OPERATIONS,
+  MAX_VALUE_BYTES,
+  recordBytes,
+  type StateMachineLimits,
+} from './model/limits.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 import { readRange } from './ranges/txn_ranges.ts';
 import { failed } from './sessions.ts';
@@ -47,8 +55,6 @@ import {
   planTxn,
   type TxnPlan,
   VersionSet,
-  validateOperation,
-  validateTxn,
 } from './txn_plan.ts';
 
 interface TransactionsOptions {
@@ -284,6 +290,54 @@ class Execution {
     if (operation.limit > 0) for (const record of result.records) plan.resultBytesLeft -= recordBytes(record);
     return result;
   }
+}
+
+const KEY_TOO_LARGE: Refusal = { code: 'KEY_TOO_LARGE', message: `a key may have ${MAX_KEY_BYTES} bytes` };
+const VALUE_TOO_LARGE: Refusal = {
+  code: 'VALUE_TOO_LARGE',
+  message: `a value may have ${MAX_VALUE_BYTES} bytes`,
+};
+const TOO_MANY_OPERATIONS: Refusal = {
+  code: 'TOO_MANY_OPERATIONS',
+  message: `a transaction may have ${MAX_TXN_OPERATIONS} operations`,
+};
+const TXN_TOO_DEEP: Refusal = {
+  code: 'TXN_TOO_DEEP',
+  message: `transactions may nest ${MAX_TXN_DEPTH} deep`,
+};
+
+/** Checks an operation's key and value size. The key limit excludes the keyspace byte. */
+function validateOperation(operation: Exclude<Operation, TxnOp>): Refusal | undefined {
+  if (operation.key.length > MAX_KEY_BYTES + 1) return KEY_TOO_LARGE;
+  if (operation.type === 'put' && operation.value.length > MAX_VALUE_BYTES) return VALUE_TOO_LARGE;
+  return undefined;
+}
+
+/** Checks a transaction's operation count, depth and sizes in all branches. */
+function validateTxn(txn: TxnBody): Refusal | undefined {
+  return validateBody(txn, { operations: MAX_TXN_OPERATIONS }, MAX_TXN_DEPTH);
+}
+
+function validateBody(txn: TxnBody, budget: { operations: number }, depthLeft: number): Refusal | undefined {
+  const { compares, success, failure } = txn;
+  budget.operations -= Math.max(compares.length, success.length, failure.length);
+  if (budget.operations < 0) return TOO_MANY_OPERATIONS;
+  for (const compare of compares) if (compare.key.length > MAX_KEY_BYTES + 1) return KEY_TOO_LARGE;
+  return validateOperations(success, budget, depthLeft) ?? validateOperations(failure, budget, depthLeft);
+}
+
+function validateOperations(
+  operations: readonly Operation[],
+  budget: { operations: number },
+  depthLeft: number,
+): Refusal | undefined {
+  for (const operation of operations) {
+    let refusal: Refusal | undefined;
+    if (operation.type !== 'txn') refusal = validateOperation(operation);
+    else refusal = depthLeft > 0 ? validateBody(operation, budget, depthLeft - 1) : TXN_TOO_DEEP;
+    if (refusal !== undefined) return refusal;
+  }
+  return undefined;
 }
 
 const DUPLICATE: Refusal = { code: 'DUPLICATE_KEY', message: 'a key is written twice in one transaction' };

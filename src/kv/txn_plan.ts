@@ -1,5 +1,6 @@
 /**
- * Plans and validates a transaction before its first write, so that execution cannot fail halfway.
+ * Plans a transaction and checks it against the state before its first write, so that execution cannot fail
+ * halfway.
  *
  * Invariant: the outcome depends only on the operations, the entry's limits and the replicated state, never
  * on local state such as watchers or caches.
@@ -16,13 +17,8 @@ import type {
   Refusal,
   TouchOp,
   TxnBody,
-  TxnOp,
 } from './model/command.ts';
 import {
-  MAX_KEY_BYTES,
-  MAX_TXN_DEPTH,
-  MAX_TXN_OPERATIONS,
-  MAX_VALUE_BYTES,
   MAX_WRITE_AMPLIFICATION_BYTES,
   recordBytes,
   type StateMachineLimits,
@@ -53,7 +49,7 @@ export interface TxnPlan {
   writeBudgetBytesLeft: number;
 }
 /** Checks whether a put may attach its key to a lease (leases.ts). Called once per put. */
-export interface AttachmentRules {
+interface AttachmentRules {
   refuse(put: PutOp): Refusal | undefined;
 }
 export interface PlanContext {
@@ -72,40 +68,6 @@ export interface PlanContext {
 }
 
 const NO_NESTED: readonly BranchChoice[] = [];
-
-/** Checks an operation's key and value size. The key limit excludes the keyspace byte. */
-export function validateOperation(operation: Exclude<Operation, TxnOp>): Refusal | undefined {
-  if (operation.key.length > MAX_KEY_BYTES + 1) return KEY_TOO_LARGE;
-  if (operation.type === 'put' && operation.value.length > MAX_VALUE_BYTES) return VALUE_TOO_LARGE;
-  return undefined;
-}
-
-/** Checks a transaction's operation count, depth and sizes in all branches. */
-export function validateTxn(txn: TxnBody): Refusal | undefined {
-  return validateBody(txn, { operations: MAX_TXN_OPERATIONS }, MAX_TXN_DEPTH);
-}
-
-function validateBody(txn: TxnBody, budget: { operations: number }, depthLeft: number): Refusal | undefined {
-  const { compares, success, failure } = txn;
-  budget.operations -= Math.max(compares.length, success.length, failure.length);
-  if (budget.operations < 0) return TOO_MANY_OPERATIONS;
-  for (const compare of compares) if (compare.key.length > MAX_KEY_BYTES + 1) return KEY_TOO_LARGE;
-  return validateOperations(success, budget, depthLeft) ?? validateOperations(failure, budget, depthLeft);
-}
-
-function validateOperations(
-  operations: readonly Operation[],
-  budget: { operations: number },
-  depthLeft: number,
-): Refusal | undefined {
-  for (const operation of operations) {
-    let refusal: Refusal | undefined;
-    if (operation.type !== 'txn') refusal = validateOperation(operation);
-    else refusal = depthLeft > 0 ? validateBody(operation, budget, depthLeft - 1) : TXN_TOO_DEEP;
-    if (refusal !== undefined) return refusal;
-  }
-  return undefined;
-}
 
 /**
  * Chooses the branch of a transaction and of those nested in that branch. As in etcd, all compares see the
@@ -341,19 +303,6 @@ export class VersionSet {
   }
 }
 
-const KEY_TOO_LARGE: Refusal = { code: 'KEY_TOO_LARGE', message: `a key may have ${MAX_KEY_BYTES} bytes` };
-const VALUE_TOO_LARGE: Refusal = {
-  code: 'VALUE_TOO_LARGE',
-  message: `a value may have ${MAX_VALUE_BYTES} bytes`,
-};
-const TOO_MANY_OPERATIONS: Refusal = {
-  code: 'TOO_MANY_OPERATIONS',
-  message: `a transaction may have ${MAX_TXN_OPERATIONS} operations`,
-};
-const TXN_TOO_DEEP: Refusal = {
-  code: 'TXN_TOO_DEEP',
-  message: `transactions may nest ${MAX_TXN_DEPTH} deep`,
-};
 const KEY_NOT_FOUND: Refusal = {
   code: 'KEY_NOT_FOUND',
   message: 'there is no such key whose value or lease could stay',

@@ -20,7 +20,7 @@ import { KvError } from '../foundation/errors.ts';
 import type { Configuration, Member, NodeId } from './types.ts';
 
 /** The maximum size of an encoded configuration. */
-export const MAX_CONFIGURATION_BYTES = 1024 * 1024;
+const MAX_CONFIGURATION_BYTES = 1024 * 1024;
 const MAX_ADDRESS_LENGTH = 512;
 
 export const EMPTY_CONFIGURATION: Configuration = Object.freeze({
@@ -99,7 +99,7 @@ export function quorumValue(
   return Math.min(value, majorityValue(configuration.votersOutgoing, reached, scratch));
 }
 
-export type ElectionResult = 'won' | 'lost' | 'pending';
+type ElectionResult = 'won' | 'lost' | 'pending';
 
 /**
  * Tallies the votes. An election is won with a majority of each voter list, and lost once a majority of

@@ -32,7 +32,7 @@ import {
  */
 const FAST_ELECTION_TIMEOUTS = 2;
 
-export type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotChunkRequest;
+type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotChunkRequest;
 
 /** Returns true for the message types that only a leader sends. */
 export function isLeaderMessage(message: Message): message is LeaderMessage {

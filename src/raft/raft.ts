@@ -28,11 +28,11 @@ import {
   canStartReadRound,
   onOwnAppendDurable,
   propose,
+  proposeConfiguration,
   startReadRound,
   stepLeader,
   tickLeader,
 } from './leader.ts';
-import { proposeConfiguration } from './membership.ts';
 import { onUnreachable, replicate } from './replication.ts';
 import { becomeFollower, readIndexResponse, transferLeadership } from './roles.ts';
 import { PROGRESS_STATE_NAMES } from './state/progress.ts';

@@ -155,11 +155,11 @@ export interface HeartbeatRequest extends MessageBase {
    */
   readonly readRound: number;
 }
-export interface HeartbeatResponse extends MessageBase {
+interface HeartbeatResponse extends MessageBase {
   readonly type: 'heartbeatResponse';
   readonly readRound: number;
 }
-export interface ReadIndexRequest extends MessageBase {
+interface ReadIndexRequest extends MessageBase {
   readonly type: 'readIndexRequest';
   readonly context: number;
 }
@@ -184,7 +184,7 @@ export interface SnapshotChunkResponse extends MessageBase {
   /** The offset that the follower needs next, which lets an interrupted transfer resume. */
   readonly nextOffset: number;
 }
-export interface TimeoutNowRequest extends MessageBase {
+interface TimeoutNowRequest extends MessageBase {
   readonly type: 'timeoutNowRequest';
 }
 export type Message =

@@ -7,7 +7,7 @@
  */
 import { KvError } from '../foundation/errors.ts';
 
-export interface FormatVersion {
+interface FormatVersion {
   readonly found: number;
   readonly known: number;
   /** Returns true if the file's checksum matches when its version field is set to `version`. */

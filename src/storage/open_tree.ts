@@ -38,7 +38,7 @@ export async function openTree(
  * Derives the tables tree's settings from the configuration. The base level size is the level 0 compaction
  * trigger times the memtable size.
  */
-export function tablesSettings(config: StorageConfig): TablesTreeSettings {
+function tablesSettings(config: StorageConfig): TablesTreeSettings {
   const { blockSizeBytes, tableSizeBytes, blockCacheBytes, compression } = config;
   return {
     ...DEFAULT_SETTINGS,

@@ -8,7 +8,7 @@ const MIN_CACHE_BYTES = 8 * MIB;
 /** What a node with the smallest buffers takes under load, without its caches. */
 const BASE_BYTES = 320 * MIB;
 
-export interface ProcessMemory {
+interface ProcessMemory {
   /** The machine's memory, or the control group's limit if that is lower. */
   readonly limitBytes: number;
   availableBytes(): number;

@@ -84,7 +84,7 @@ const LOOKUP_NAMES: readonly (keyof LookupExports)[] = [
 ];
 
 /** Exports for merging table blocks, documented in assembly/merge.ts. */
-export interface MergeExports {
+interface MergeExports {
   beginMerge(
     table: number,
     count: number,

@@ -70,13 +70,13 @@ export type PeerOperation =
 
 export const RAFT_PREFIX: Uint8Array = Uint8Array.of(FRAME_RAFT);
 
-export interface PeerRequest {
+interface PeerRequest {
   readonly id: number;
   readonly operation: PeerOperation;
   readonly timeoutMs: number;
   readonly body: Uint8Array;
 }
-export type PeerResponse =
+type PeerResponse =
   | { readonly id: number; readonly ok: true; readonly body: Uint8Array }
   | { readonly id: number; readonly ok: false; readonly error: KvError };
 
@@ -152,7 +152,7 @@ export function decodeIntroduction(payload: Uint8Array): string {
 }
 
 /** The store's clock, as sent to other nodes. */
-export interface StoreTime {
+interface StoreTime {
   /** The sender's term if it is the leader, otherwise 0. */
   readonly term: number;
   readonly timeMs: number;

@@ -46,7 +46,7 @@ import {
 import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
 
 /** Encoding version. A node rejects messages of any other version. */
-export const RAFT_MESSAGE_VERSION = 1;
+const RAFT_MESSAGE_VERSION = 1;
 
 /** Wire numbers of the message types; never reused. */
 export const TYPE_NUMBERS = {
@@ -286,13 +286,13 @@ function decodeSnapshotChunk(reader: ByteReader, from: NodeId, to: NodeId, term:
   return { type: 'snapshotChunkRequest', from, to, term, snapshot, offset, data };
 }
 
-export function putSnapshotMeta(writer: ByteWriter, snapshot: SnapshotMeta): void {
+function putSnapshotMeta(writer: ByteWriter, snapshot: SnapshotMeta): void {
   writer.varint(snapshot.index).varint(snapshot.term).varint(snapshot.sizeBytes);
   putConfiguration(writer, snapshot.configuration);
 }
 
 /** @throws KvError PROTOCOL */
-export function readSnapshotMeta(reader: ByteReader): SnapshotMeta {
+function readSnapshotMeta(reader: ByteReader): SnapshotMeta {
   const index = reader.varint();
   const term = reader.varint();
   const sizeBytes = reader.varint();

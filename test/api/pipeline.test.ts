@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { type Middleware, type ServiceCall, withMiddleware } from '../../src/service/pipeline.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
 import { key, put } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -24,7 +24,7 @@ import { realPorts } from '../../src/real_ports.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { openPortable } from '../../src/storage/snapshot/trailer.ts';
+import { openPortable } from '../../src/storage/snapshot/portable_file.ts';
 import { text } from '../bytes.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';

@@ -14,7 +14,7 @@ import { restoreDirectory } from '../../src/node/offline/restore.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { SnapshotStream } from '../../src/service/service.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { saveSnapshot } from '../../src/storage/snapshot/save_snapshot.ts';
+import { saveSnapshot } from '../../src/storage/snapshot/portable_file.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -1,9 +1,9 @@
 /** Tests the version cache against a Map, and the state machine with the cache against one without it. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
+import { hashOf, VersionCache } from '../../src/kv/key_writer.ts';
 import type { Command } from '../../src/kv/model/command.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
-import { hashOf, VersionCache } from '../../src/kv/version_cache.ts';
 import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { key, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';

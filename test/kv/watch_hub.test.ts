@@ -3,8 +3,13 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { KvEvent } from '../../src/kv/model/command.ts';
-import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/watch/watch_hub.ts';
-import { type WatchedRange, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';
+import {
+  type WatchedRange,
+  WatcherIndex,
+  type WatcherOptions,
+  type WatcherSink,
+  WatchHub,
+} from '../../src/kv/watch/watch_hub.ts';
 import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { key, keyName } from './commands.ts';

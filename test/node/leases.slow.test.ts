@@ -7,7 +7,7 @@ import type { KvError } from '../../src/foundation/errors.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
 import { text } from '../bytes.ts';
 import { put } from '../kv/commands.ts';
 import { test } from '../suite.ts';

@@ -4,7 +4,7 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { saveSnapshot } from '../../src/storage/snapshot/save_snapshot.ts';
+import { saveSnapshot } from '../../src/storage/snapshot/portable_file.ts';
 import { text } from '../bytes.ts';
 import { codeOf, failureIfAny, rejects } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';

@@ -6,7 +6,7 @@ import { storedKey, USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
-import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
 import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -11,7 +11,7 @@ import { KvError } from '../../src/foundation/errors.ts';
 import type { TxnBody, TxnResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -36,7 +36,6 @@ const REAL_PORTS = new Set([
   'src/real_ports.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/directory_lock.ts',
-  'src/storage/disk/write_guard.ts',
 ]);
 
 /** Product code must get time and randomness through ports, so that the simulator can run it unchanged. */
@@ -84,7 +83,6 @@ const NOT_SIMULATED = [
   'src/sim/main.ts',
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
-  'src/storage/disk/write_guard.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/process_memory.ts',
   'src/storage/rocksdb/',

@@ -4,6 +4,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareRecords, copyRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { openPortable } from '../../src/storage/snapshot/portable_file.ts';
 import {
   encodeHeader,
   encodeRecord,
@@ -12,7 +13,6 @@ import {
 } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
 import { writeSnapshot } from '../../src/storage/snapshot/snapshot_writer.ts';
-import { openPortable } from '../../src/storage/snapshot/trailer.ts';
 import { codeOrMessageOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';

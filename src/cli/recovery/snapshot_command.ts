@@ -21,7 +21,7 @@ export function addSnapshot(program: Command): void {
       return withStore(globals, async (store) => {
         // Imported lazily, because other commands do not need these modules.
         const [{ saveSnapshot }, { NodeDisk }] = await Promise.all([
-          import('../../storage/snapshot/save_snapshot.ts'),
+          import('../../storage/snapshot/portable_file.ts'),
           import('../../storage/disk/node_disk.ts'),
         ]);
         const path = resolve(file);

@@ -6,7 +6,7 @@
  */
 
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
-import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import type { RecipeStore } from '../recipes/recipe_store.ts';
 import { backoffOrThrow } from '../recipes/retry_backoff.ts';

@@ -77,11 +77,6 @@ export class RangeCollector {
     return this.bufferedBytes;
   }
 
-  /** Adds keys to the count without examining their records. */
-  addToCount(keys: number): void {
-    this.seen += keys;
-  }
-
   /** Adds the next record, which only has to stay valid during the call. */
   add(record: StoredRecord): void {
     this.seen++;

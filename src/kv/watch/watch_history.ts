@@ -15,7 +15,7 @@ import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/keyspace.ts';
 import { recordBytes } from '../model/limits.ts';
 
-export interface WatchHistoryOptions {
+interface WatchHistoryOptions {
   readonly fromRevision: number;
   /** The last revision to collect, usually the store's revision when the scan starts. */
   readonly toRevision: number;
@@ -23,7 +23,7 @@ export interface WatchHistoryOptions {
   readonly maxBytes: number;
   readonly prevKv: boolean;
 }
-export interface WatchHistory {
+interface WatchHistory {
   /** Copies, sorted by (revision, subRevision). */
   readonly events: readonly KvEvent[];
   /** The last revision covered. Later revisions need another scan. */

@@ -1,7 +1,7 @@
 /** Decides whether a member is close enough to the end of the leader's log not to delay commits. */
 import type { RaftStatus } from '../../raft/types.ts';
 
-/** The same lag that Raft allows when promoting a learner (raft/membership.ts). */
+/** The same lag that Raft allows when promoting a learner (raft/leader.ts). */
 const MAX_LAG_ENTRIES = 1_024;
 
 export function isCaughtUp(

@@ -12,7 +12,7 @@
  *
  * Invariants:
  * - Only one replacement runs at a time.
- * - It is a single joint change (raft/membership.ts), so the number of voters never drops.
+ * - It is a single joint change (raft/leader.ts), so the number of voters never drops.
  */
 
 import { KvError, messageOf } from '../../foundation/errors.ts';

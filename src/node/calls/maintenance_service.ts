@@ -14,8 +14,8 @@ import type { RaftCore } from '../../raft/types.ts';
 import { throwIfFailed } from '../../service/failed_result.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
+import { sizeWithTrailer, withTrailer } from '../../storage/snapshot/portable_file.ts';
 import type { SnapshotClaim } from '../../storage/snapshot/snapshot_store.ts';
-import { sizeWithTrailer, withTrailer } from '../../storage/snapshot/trailer.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type {
   AlarmsResponse,

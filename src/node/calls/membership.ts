@@ -1,7 +1,7 @@
 /**
  * Leader-side membership changes and leadership transfer.
  *
- * The Raft core runs joint consensus (raft/membership.ts). This module waits until a change is applied and
+ * The Raft core runs joint consensus (raft/leader.ts). This module waits until a change is applied and
  * reports the outcome.
  * REQUIRES: this node is leader. Other nodes forward these calls (kv_service.ts).
  */

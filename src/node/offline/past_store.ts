@@ -7,8 +7,7 @@
  *   read.
  */
 import type { Entry } from '../../raft/types.ts';
-import { saveSnapshot } from '../../storage/snapshot/save_snapshot.ts';
-import { openPortable } from '../../storage/snapshot/trailer.ts';
+import { openPortable, saveSnapshot } from '../../storage/snapshot/portable_file.ts';
 import type { ParentHistory } from '../directory/lineage_record.ts';
 import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 import { type ReplayProgress, type ReplayTarget, replayUntil } from './replay.ts';
@@ -16,7 +15,7 @@ import { type ReplayProgress, type ReplayTarget, replayUntil } from './replay.ts
 const EMPTY_CONFIGURATION = { voters: [], votersOutgoing: [], learners: [], members: [], lastId: 0 };
 
 export interface PointInTimeSource {
-  /** A snapshot file, with or without a trailer (storage/snapshot/trailer.ts). */
+  /** A snapshot file, with or without a trailer (storage/snapshot/portable_file.ts). */
   readonly snapshot: { readonly sizeBytes: number; readonly chunks: AsyncIterable<Uint8Array> };
   /** The log entries after the snapshot, in order, at least up to `moment`. */
   readonly entries: AsyncIterable<readonly Entry[]>;

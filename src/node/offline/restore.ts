@@ -19,8 +19,8 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { Member } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
+import { openPortable } from '../../storage/snapshot/portable_file.ts';
 import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
-import { openPortable } from '../../storage/snapshot/trailer.ts';
 import type { LineageParent } from '../../wire/messages/lineage.ts';
 import { restoredIdentity } from '../directory/founding.ts';
 import { beginLineage, parentAt } from '../directory/lineage_record.ts';
@@ -42,7 +42,7 @@ export interface NewDirectoryOptions {
 }
 
 export interface RestoreOptions extends NewDirectoryOptions {
-  /** The snapshot, with or without a trailer (storage/snapshot/trailer.ts). */
+  /** The snapshot, with or without a trailer (storage/snapshot/portable_file.ts). */
   readonly file: string;
 }
 

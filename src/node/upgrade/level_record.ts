@@ -11,7 +11,7 @@ import type { Command } from '../../kv/model/command.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
-import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 
 const LEVEL_KEY: Uint8Array = Uint8Array.of(SPACE_SYSTEM, 0x76);
 

@@ -16,7 +16,7 @@ import type { NodeId, SnapshotMeta } from '../types.ts';
 export const PROBE = 0;
 export const REPLICATE = 1;
 export const SNAPSHOT = 2;
-export type ProgressState = typeof PROBE | typeof REPLICATE | typeof SNAPSHOT;
+type ProgressState = typeof PROBE | typeof REPLICATE | typeof SNAPSHOT;
 export const PROGRESS_STATE_NAMES = ['probe', 'replicate', 'snapshot'] as const;
 
 /** The last index and size of each unacknowledged append, oldest first. */

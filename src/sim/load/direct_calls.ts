@@ -17,7 +17,7 @@ import type {
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
 import type { Identity } from '../../service/identity.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
-import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { OperationRecord, Step, StepResult } from '../history/events/observations.ts';
 import type {

@@ -23,7 +23,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../../foundation/errors.ts';
 import { DiskError } from './disk.ts';
-import type { HeldLock } from './write_guard.ts';
 
 /**
  * A killed process looks dead before its last thread exits and releases its files. An immediate restart
@@ -31,6 +30,14 @@ import type { HeldLock } from './write_guard.ts';
  */
 const FIRST_WAIT_MS = 10;
 const LAST_WAIT_MS = 1_280;
+
+/** What the write guard (node_disk.ts) needs of a lock that is held. */
+export interface HeldLock {
+  /** `removed`: only LOCK is gone, and the lock on the directory itself still holds. */
+  state(): 'held' | 'removed' | 'lost';
+  /** Creates and locks LOCK again. Returns false if that fails. */
+  renew(): boolean;
+}
 
 interface LockOptions {
   /**

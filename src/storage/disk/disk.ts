@@ -22,7 +22,7 @@ export class DiskError extends Error {
   }
 }
 
-/** The locked directory was removed, moved or taken by another process (write_guard.ts). */
+/** The locked directory was removed, moved or taken by another process (node_disk.ts). */
 export class DirectoryLostError extends DiskError {}
 
 export interface DiskFile {

@@ -28,8 +28,7 @@ import type { Memtable } from '../memtable/memtable.ts';
 import { MemtablePool } from '../memtable/memtable.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
-import { FlushQueue, isNoSpace } from './engine_flush.ts';
-import { IdleMemory, type Layer, Layers } from './engine_layers.ts';
+import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers } from './engine_layers.ts';
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
@@ -43,7 +42,7 @@ const STORED_RECORD_BYTES = 16;
 /** A retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
 
-export interface StorageEngineOptions {
+interface StorageEngineOptions {
   readonly config: Pick<StorageConfig, 'memtableSizeBytes' | 'maxFrozenMemtables'>;
   readonly tree: Tree;
   readonly ports: Ports;

@@ -7,7 +7,7 @@ import { DurableMark } from './segments/durable_mark.ts';
 import { encodeHeader } from './segments/format.ts';
 import { createSegmentFile, type Segment } from './segments/segment.ts';
 
-export interface OpenedLog {
+interface OpenedLog {
   readonly replay: Replay;
   /** Oldest first. Never empty. */
   readonly segments: Segment[];

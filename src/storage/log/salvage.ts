@@ -41,7 +41,7 @@ export interface SalvagedEntries {
   readonly isEndLost: boolean;
 }
 
-export interface SalvageScanOptions {
+interface SalvageScanOptions {
   /** The term of the entry at `index`. Entries that follow another entry there are superseded. */
   readonly term?: number;
   /** Receives the lost entries that are still readable. */

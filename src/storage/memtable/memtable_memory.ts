@@ -2,6 +2,8 @@
  * Typed array access to one memtable's WebAssembly memory. For the layout, see docs/formats/memtable.md and
  * assembly/ (arena.ts, memtable.ts, skiplist.ts).
  *
+ * All access to node and version fields uses the offsets below. Keep them in sync with that layout.
+ *
  * Invariants:
  * - Only this file creates views.
  * - Growing a shared memory creates a new buffer object. Old views stay valid but do not cover the added
@@ -10,7 +12,6 @@
  *   lie beyond the views.
  * - Reader threads call `ensureViews` after each search instead. Every search result lies below `top`.
  */
-
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { ValueCopier } from '../value_copier.ts';
@@ -22,27 +23,56 @@ import {
   type WasmExports,
   type WasmMemory,
 } from '../wasm_module.ts';
-import {
-  HEADER,
-  hasTrailer,
-  MAX_PHASE,
-  MAX_TOWER_BYTES,
-  NODE_KEY,
-  NODE_KEY_LENGTH,
-  TRAILER_BYTES,
-  TRAILER_EXPIRES,
-  trailerAddress,
-  VERSION_COUNT,
-  VERSION_CREATE_REVISION,
-  VERSION_FLAGS,
-  VERSION_MOD_REVISION,
-  VERSION_SUB_REVISION,
-  VERSION_VALUE,
-  VERSION_VALUE_WORD,
-  valueAddress,
-  valueLength,
-  valueWord,
-} from './memtable_layout.ts';
+
+export const HEADER = 4096;
+export const HEAD_NODE = HEADER + 256;
+
+/** A skiplist node's tower of next pointers precedes it, with level 0 closest to the node. */
+export const NODE_NEXT = -4;
+export const NODE_VERSIONS = 0;
+export const NODE_KEY_LENGTH = 8;
+export const NODE_KEY = 12;
+export const MAX_TOWER_BYTES = 48;
+
+export const VERSION_OLDER = 0;
+export const VERSION_VALUE_WORD = 4;
+export const VERSION_MOD_REVISION = 8;
+export const VERSION_CREATE_REVISION = 16;
+export const VERSION_COUNT = 24;
+export const VERSION_SUB_REVISION = 32;
+export const VERSION_FLAGS = 36;
+/** Base offset of the value. The value starts `phase` bytes (its alignment padding) after it. */
+export const VERSION_VALUE = 48;
+export const MAX_PHASE = 7;
+/** An optional trailer holds the lease (i64) and expiry (f64). It follows the value, 8-byte aligned. */
+export const TRAILER_EXPIRES = 8;
+export const TRAILER_BYTES = 16;
+
+// The value word packs the length and the phase. Its sign bit marks a lease and expiry trailer.
+const LENGTH_MASK = 0xff_ffff;
+const PHASE_SHIFT = 24;
+
+export function valueWord(length: number, phase: number): number {
+  return length | (phase << PHASE_SHIFT);
+}
+export function valueLength(word: number): number {
+  return word & LENGTH_MASK;
+}
+/** Returns the address of a version's value. */
+export function valueAddress(version: number, word: number): number {
+  return version + VERSION_VALUE + ((word >>> PHASE_SHIFT) & MAX_PHASE);
+}
+/** Whether the record has a lease or expires. */
+export function hasTrailer(word: number): boolean {
+  return (word | 0) < 0;
+}
+/**
+ * Returns the address of the lease and expiry trailer.
+ * REQUIRES: `hasTrailer` is true.
+ */
+export function trailerAddress(version: number, word: number): number {
+  return (valueAddress(version, word) + valueLength(word) + 7) & ~7;
+}
 
 const TOP = HEADER >>> 2;
 const NODE_TOP = (HEADER + 4) >>> 2;

@@ -5,6 +5,7 @@
  *
  * There are no false negatives. Keys removed from the tree stay in the filter until it is rebuilt.
  */
+
 const WORDS = 8;
 /** At full capacity, this yields about 0.1% false positives. */
 const BYTES_PER_KEY = 2;
@@ -77,4 +78,40 @@ const SALTS = Int32Array.of(
 
 function bitOf(hash: number, word: number): number {
   return 1 << (Math.imul(hash, SALTS[word]!) >>> 27);
+}
+
+const INITIAL_CAPACITY = 4096;
+
+/** Collects key hashes, four bytes each, for a Bloom filter whose size is not known yet. */
+export class HashList {
+  #hashes = new Uint32Array(INITIAL_CAPACITY);
+  #count = 0;
+
+  add(hash: number): void {
+    if (this.#count === this.#hashes.length) {
+      const larger = new Uint32Array(this.#count * 2);
+      larger.set(this.#hashes);
+      this.#hashes = larger;
+    }
+    this.#hashes[this.#count++] = hash;
+  }
+
+  /** Builds a filter with capacity for twice the collected keys. */
+  filter(): KeyFilter {
+    const filter = new KeyFilter(this.#count * 2);
+    for (let i = 0; i < this.#count; i++) filter.add(this.#hashes[i]!);
+    return filter;
+  }
+}
+
+/**
+ * Hashing of keys for a filter in memory: FNV-1a over the bytes, then murmur3's finaliser so that every bit
+ * depends on every byte. Never stored on disk.
+ */
+export function hashOf(key: Uint8Array): number {
+  let hash = 0x811c9dc5;
+  for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ key[i]!, 0x01000193);
+  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
+  return (hash ^ (hash >>> 16)) >>> 0;
 }

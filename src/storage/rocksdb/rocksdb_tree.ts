@@ -26,22 +26,25 @@ import { SerialLock } from '../serial_lock.ts';
 import { TimeSlice } from '../time_slice.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import { type Generation, GenerationFiles } from './generation.ts';
-import { HashList, hashOf } from './hash_list.ts';
-import { KeyFilter } from './key_filter.ts';
-import { type LevelDatabase, type LevelOpen, levelOpen, rocksDbError } from './level_binding.ts';
+import { HashList, hashOf, KeyFilter } from './key_filter.ts';
+import {
+  type LevelBatch,
+  type LevelDatabase,
+  type LevelOpen,
+  levelOpen,
+  rocksDbError,
+} from './level_binding.ts';
 import { probeRocksDb } from './rocksdb_probe.ts';
 import { removeRows, removeSuperseded } from './row_cleaner.ts';
-import { encodeState, RECORDS_END, STATE_KEY } from './row_codec.ts';
-import { everyRow, NEXT, newestRecord, STOP, scanRows, versionRows } from './row_reader.ts';
-import { RowWriter } from './row_writer.ts';
-import { RowsSnapshot } from './rows_snapshot.ts';
+import { encodeRowKey, encodeRowValue, encodeState, RECORDS_END, STATE_KEY } from './row_codec.ts';
+import { everyRow, NEXT, newestRecord, RowsSnapshot, STOP, scanRows, versionRows } from './row_reader.ts';
 
 /** A cleanup pass starts once at least one in this many rows may have been superseded since the last pass. */
 const CLEANUP_DIVISOR = 4;
 const ROWS_PER_BATCH = 512;
 const MAX_FLUSH_ID = Number.MAX_SAFE_INTEGER;
 
-export interface RocksDbTreeOptions {
+interface RocksDbTreeOptions {
   /** Must be the real disk, because RocksDB accesses the file system directly. */
   readonly disk: Disk;
   readonly path: string;
@@ -407,4 +410,81 @@ export class RocksDbTree implements Tree {
 
 function copyApplied(applied: AppliedState): AppliedState {
   return { index: applied.index, term: applied.term, state: new Uint8Array(applied.state) };
+}
+
+const BATCH_BYTES = 512 * 1024;
+const BATCH_ROWS = 1024;
+const SCRATCH_BYTES = 64 * 1024;
+
+/**
+ * Collects the rows of one flush into RocksDB batches of bounded size.
+ *
+ * `put` copies a record's bytes and keeps no reference to engine memory.
+ */
+class RowWriter {
+  readonly #database: LevelDatabase;
+  readonly #flushId: number;
+  readonly #onKey: (key: Uint8Array) => void;
+  /** One buffer serves all values, because the binding copies each row when it is added. */
+  readonly #scratch = Buffer.allocUnsafe(SCRATCH_BYTES);
+  #batch: LevelBatch;
+  #batchBytes = 0;
+  #batchRows = 0;
+  #inFlight: Promise<void> = Promise.resolve();
+  #failure: KvError | undefined;
+  rows = 0;
+  totalBytes = 0;
+
+  /** @param onKey Called with each record's key before the record becomes readable. */
+  constructor(database: LevelDatabase, flushId: number, onKey: (key: Uint8Array) => void) {
+    this.#database = database;
+    this.#flushId = flushId;
+    this.#onKey = onKey;
+    this.#batch = database.batch();
+  }
+
+  /** Adds a record. Returns true if the batch is full and should be written. */
+  put(record: StoredRecord): boolean {
+    this.#onKey(record.key);
+    const key = encodeRowKey(record, this.#flushId);
+    this.putRaw(key, encodeRowValue(record, key, this.#scratch));
+    this.rows++;
+    return this.#batchBytes >= BATCH_BYTES || this.#batchRows >= BATCH_ROWS;
+  }
+
+  putRaw(key: Buffer, value: Buffer): void {
+    this.#batch.put(key, value);
+    this.#batchBytes += key.length + value.length;
+    this.#batchRows++;
+    this.totalBytes += key.length + value.length;
+  }
+
+  /**
+   * Writes the current batch atomically. Without `sync`, waits only for the previous write, so the caller can
+   * fill the next batch meanwhile. With `sync`, waits until all batches are durable.
+   * @throws KvError STORAGE_FAILED, including for an earlier write.
+   */
+  async write(sync: boolean): Promise<void> {
+    const batch = this.#batch;
+    this.#batch = this.#database.batch();
+    this.#batchBytes = 0;
+    this.#batchRows = 0;
+    await this.settled();
+    this.#inFlight = batch.write({ sync }).then(
+      () => undefined,
+      (error: unknown) => {
+        this.#failure = rocksDbError(error, 'cannot write');
+      },
+    );
+    if (sync) await this.settled();
+  }
+
+  /**
+   * Waits for the write in flight.
+   * @throws KvError STORAGE_FAILED if any write has failed.
+   */
+  async settled(): Promise<void> {
+    await this.#inFlight;
+    if (this.#failure !== undefined) throw this.#failure;
+  }
 }

@@ -14,7 +14,7 @@ import { everyRow, NEXT, STOP } from './row_reader.ts';
 const ROWS_PER_BATCH = 512;
 const ROWS_PER_SLICE = 256;
 
-export interface CleanResult {
+interface CleanResult {
   readonly removedRows: number;
   /** Number of rows above the compact revision, which a later pass may remove. */
   readonly rowsAbove: number;

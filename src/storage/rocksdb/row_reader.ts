@@ -6,7 +6,17 @@
  * - Rows of a flush after `lastFlush` are skipped, so results contain only completed flushes.
  * - If a version has several rows, the one from the newest flush wins.
  */
-import type { ScanPage, ScanRequest, StoredRecord, VersionsRequest } from '../../foundation/record.ts';
+
+import { KvError } from '../../foundation/errors.ts';
+import type {
+  AppliedState,
+  ScanPage,
+  ScanRequest,
+  StoredRecord,
+  VersionsRequest,
+} from '../../foundation/record.ts';
+import type { TreeSnapshot } from '../tree.ts';
+import type { Generation } from './generation.ts';
 import { type LevelDatabase, type LevelIterator, type LevelRange, rocksDbError } from './level_binding.ts';
 import {
   boundAfterKey,
@@ -24,12 +34,12 @@ const READ_AHEAD_BYTES = 64 * 1024;
 
 /** Return values of a row visitor. */
 export const NEXT = 0;
-export const NEXT_KEY = 1;
+const NEXT_KEY = 1;
 export const STOP = 2;
-export type Step = typeof NEXT | typeof NEXT_KEY | typeof STOP;
+type Step = typeof NEXT | typeof NEXT_KEY | typeof STOP;
 
 /** A resumable pass over record rows. */
-export class RowPass {
+class RowPass {
   readonly #iterator: LevelIterator;
   readonly #lastFlush: number;
   /** The row being visited, and the one before it (visible rows only). */
@@ -240,4 +250,80 @@ export async function versionRows(
 /** Returns a pass over all record rows. Reads values only if `values` is true. */
 export function everyRow(database: LevelDatabase, lastFlush: number, values: boolean): RowPass {
   return new RowPass(database, { gte: RECORDS_START, lt: RECORDS_END, values }, lastFlush);
+}
+
+/**
+ * A consistent view of all records as of a flush: one RocksDB iterator, which keeps its database open until
+ * it is released.
+ */
+export class RowsSnapshot implements TreeSnapshot {
+  readonly applied: AppliedState;
+  readonly #generation: Generation;
+  readonly #pass: RowPass;
+  readonly #onRelease: (failure: unknown) => void;
+  #reading: Promise<unknown> = Promise.resolve();
+  #ended: Promise<void> | undefined;
+  #atEnd = false;
+
+  constructor(
+    generation: Generation,
+    lastFlush: number,
+    applied: AppliedState,
+    onRelease: (failure: unknown) => void,
+  ) {
+    this.#generation = generation;
+    this.applied = applied;
+    this.#onRelease = onRelease;
+    generation.retain();
+    this.#pass = everyRow(generation.database, lastFlush, true);
+  }
+
+  /**
+   * REQUIRES: the previous call has settled.
+   * @throws KvError CORRUPT, or CLOSED after `release`.
+   */
+  next(maxBytes: number): Promise<StoredRecord[]> {
+    const read = this.#read(maxBytes);
+    // The caller receives any error. This promise only tracks completion.
+    this.#reading = read.catch(() => undefined);
+    return read;
+  }
+
+  release(): void {
+    void this.end();
+  }
+
+  /** Resolves when the iterator is closed. */
+  end(): Promise<void> {
+    this.#ended ??= this.#end();
+    return this.#ended;
+  }
+
+  async #read(maxBytes: number): Promise<StoredRecord[]> {
+    if (this.#ended !== undefined) throw new KvError('CLOSED', 'the snapshot was released');
+    const records: StoredRecord[] = [];
+    if (this.#atEnd) return records;
+    let bytes = 0;
+    const pass = this.#pass;
+    this.#atEnd = await pass.each((value) => {
+      if (pass.sameKey && pass.sameVersion) return NEXT;
+      const record = pass.row.record(value);
+      records.push(record);
+      bytes += record.key.length + record.value.length;
+      return bytes < maxBytes ? NEXT : STOP;
+    });
+    return records;
+  }
+
+  async #end(): Promise<void> {
+    await this.#reading;
+    let failure: unknown;
+    try {
+      await this.#pass.end();
+    } catch (error) {
+      failure = error;
+    }
+    this.#generation.release();
+    this.#onRelease(failure);
+  }
 }

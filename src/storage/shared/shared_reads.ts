@@ -31,7 +31,7 @@ export interface SharedAttachment {
 }
 
 /** A memtable, reduced to the shared memory that readers search. */
-export interface SharedMemoryOwner {
+interface SharedMemoryOwner {
   readonly sharedMemory: WasmMemory;
 }
 

@@ -30,14 +30,22 @@ import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
 import { Compactor } from './compactor.ts';
 import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
-import { LEVEL_COUNT, Levels, type PlacedTable, spanOf, totalFileBytes } from './format/levels.ts';
+import {
+  bytesOfTables,
+  LEVEL_COUNT,
+  Levels,
+  overlaps,
+  type PlacedTable,
+  spanOf,
+  totalFileBytes,
+} from './format/levels.ts';
 import { type FileNumbers, fileNumberAllocator, InlineRunner, type JobRunner } from './jobs/job_runner.ts';
 import { SharedTables } from './lookup/shared_tables.ts';
+import type { TableSetStats } from './lookup/table_set.ts';
 import { RunPins } from './merge/open_scan.ts';
 import { TableScanner } from './merge/scan.ts';
 import { TablesSnapshot } from './merge/tables_snapshot.ts';
 import { TableStore } from './table_store.ts';
-import { liveBytesOf, type TablesTreeStats, treeMetrics, treeStats } from './tree_stats.ts';
 import { buildTables } from './writer/record_table_builder.ts';
 
 const MIB = 1024 * 1024;
@@ -518,4 +526,113 @@ async function* pagesOf(run: Run): AsyncGenerator<StoredRecord[], void, void> {
     page = [];
   }
   if (page.length > 0) yield page;
+}
+
+interface LevelStats {
+  readonly level: number;
+  readonly tables: number;
+  readonly sizeBytes: number;
+  readonly recordCount: number;
+}
+
+interface TablesTreeStats {
+  readonly levels: readonly LevelStats[];
+  /** Flushes in level 0 that were not compacted yet. */
+  readonly runs: number;
+  /** Counted since the tree was opened, like all counters here. */
+  readonly bytesFlushed: number;
+  /** Bytes written by compactions. */
+  readonly bytesCompacted: number;
+  /** Bytes written by flushes and compactions. */
+  readonly bytesWritten: number;
+  /** bytesWritten / bytesFlushed; 1 before the first flush. */
+  readonly writeAmplification: number;
+  /** Bytes on disk divided by estimated live bytes. 1 for an empty tree. */
+  readonly spaceAmplification: number;
+  readonly compactionsRunning: number;
+  readonly compactions: number;
+  readonly tablesMoved: number;
+  readonly pendingCompactionBytes: number;
+  readonly damagedTables: number;
+  readonly pressure: number;
+  readonly cache: TableSetStats;
+}
+
+/**
+ * Estimates the live data size, like RocksDB's estimate-live-data-size. Counts only tables that overlap no
+ * older table, minus their superseded and deleted records. Newer tables are assumed to overwrite existing
+ * keys.
+ */
+function liveBytesOf(levels: Levels): number {
+  let bytes = 0;
+  levels.levels.forEach((tables, level) => {
+    for (const [at, { info }] of tables.entries()) {
+      if (levels.overlapsDeeperLevel(level, info)) continue;
+      if (level === 0 && tables.slice(at + 1).some((older) => overlaps(older.info, info))) continue;
+      const live = Math.max(0, info.keyCount - info.tombstoneCount);
+      bytes += (info.fileBytes * live) / info.recordCount;
+    }
+  });
+  return bytes;
+}
+
+function treeStats(
+  store: TableStore,
+  compactor: Compactor,
+  bytesFlushed: number,
+  damagedTables: number,
+): TablesTreeStats {
+  const { levels } = store;
+  const bytesWritten = bytesFlushed + compactor.bytesWritten;
+  const sizeBytes = bytesOfTables(levels.all());
+  const live = liveBytesOf(levels);
+  return {
+    levels: levels.levels.map((tables, level) => ({
+      level,
+      tables: tables.length,
+      sizeBytes: bytesOfTables(tables),
+      recordCount: tables.reduce((sum, { info }) => sum + info.recordCount, 0),
+    })),
+    runs: levels.runCount(),
+    bytesFlushed,
+    bytesCompacted: compactor.bytesWritten,
+    bytesWritten,
+    writeAmplification: bytesFlushed === 0 ? 1 : bytesWritten / bytesFlushed,
+    spaceAmplification: live === 0 ? 1 : sizeBytes / live,
+    compactionsRunning: compactor.running ? 1 : 0,
+    compactions: compactor.compactions,
+    tablesMoved: compactor.tablesMoved,
+    pendingCompactionBytes: compactor.pendingBytes,
+    damagedTables,
+    pressure: compactor.pressure,
+    cache: store.set.stats(),
+  };
+}
+
+/** Flattens the statistics into named numbers for the node status. */
+function treeMetrics(stats: TablesTreeStats): Record<string, number> {
+  const { cache } = stats;
+  const metrics: Record<string, number> = {
+    level0_runs: stats.runs,
+    flushed_bytes: stats.bytesFlushed,
+    compacted_bytes: stats.bytesCompacted,
+    write_amplification: stats.writeAmplification,
+    space_amplification: stats.spaceAmplification,
+    compactions: stats.compactions,
+    tables_moved: stats.tablesMoved,
+    pending_compaction_bytes: stats.pendingCompactionBytes,
+    pressure: stats.pressure,
+    damaged_tables: stats.damagedTables,
+    open_tables: cache.openTables,
+    table_meta_bytes: cache.metaBytes,
+    block_cache_bytes: cache.cacheBytes,
+    block_cache_hits: cache.cacheHits,
+    block_cache_misses: cache.cacheMisses,
+  };
+  for (const { level, tables, sizeBytes } of stats.levels) {
+    if (tables === 0) continue;
+    metrics[`level${level}_tables`] = tables;
+    metrics[`level${level}_bytes`] = sizeBytes;
+  }
+  return metrics;
 }

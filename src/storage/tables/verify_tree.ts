@@ -16,14 +16,14 @@ import { MANIFEST_NAME, MANIFEST_TEMPORARY_NAME, type Manifest, readManifest } f
 import { TABLES_DIRECTORY } from './table_store.ts';
 import { type VerifyOptions, verifyTable } from './verify_table.ts';
 
-export interface TreeFinding {
+interface TreeFinding {
   readonly file: string;
   readonly offset: number | undefined;
   readonly problem: string;
   readonly keyRange?: KeyRange;
 }
 
-export interface TreeReport {
+interface TreeReport {
   /** Number of directory entries examined. */
   readonly files: number;
   readonly damages: readonly TreeFinding[];

@@ -96,7 +96,7 @@ export interface Welcome {
   /** The node's lineage. Releases before 0.3.0 send none. */
   readonly lineage?: Lineage | undefined;
 }
-export interface WelcomeLimits {
+interface WelcomeLimits {
   readonly maxFrameBytes: number;
   readonly maxKeyBytes: number;
   readonly maxValueBytes: number;
@@ -183,7 +183,7 @@ export function readTrace(reader: ByteReader): TraceContext {
   return { traceparent: reader.string(), tracestate: reader.string() };
 }
 
-export function writeReadOptions(writer: ByteWriter, options: ReadOptions): void {
+function writeReadOptions(writer: ByteWriter, options: ReadOptions): void {
   const { level, minRevision, revision, atTimeMs } = options;
   const atTime = atTimeMs === undefined ? 0 : AT_TIME;
   writer
@@ -193,7 +193,7 @@ export function writeReadOptions(writer: ByteWriter, options: ReadOptions): void
 }
 
 /** @throws KvError PROTOCOL */
-export function readReadOptions(reader: ByteReader): Required<ReadOptions> {
+function readReadOptions(reader: ByteReader): Required<ReadOptions> {
   const byte = reader.u8();
   const level = LEVELS[byte & ~AT_TIME];
   if (level === undefined) throw malformed('unknown read level');

@@ -13,7 +13,7 @@
  *     kind 12    authChange    change                            (auth_codec.ts)
  *     kind 13    asUser        user:string generation:varint command  (no nesting; empty user: cluster)
  *     kinds 14-16 alarms, quotas                                 (maintenance_codec.ts)
- *     id       := 0 | session:varint sequence:varint outstanding:varint     (write_id.ts)
+ *     id       := 0 | session:varint sequence:varint outstanding:varint     (operation_codec.ts)
  *     operation := number:u8 flags:u8 key ...                    (operation_codec.ts)
  *
  * See varint.ts for primitives, and docs/formats/command.md for details and reserved kinds. This file also
@@ -46,6 +46,7 @@ import {
 } from './lease_codec.ts';
 import { readMaintenanceCommand, writeMaintenanceCommand } from './maintenance_codec.ts';
 import {
+  MAX_WRITE_ID_BYTES,
   maxOperationBytes,
   maxTxnBytes,
   OP_PUT,
@@ -53,10 +54,11 @@ import {
   PUT_TTL,
   readOperation,
   readTxnBody,
+  readWriteId,
   writeOperation,
   writeTxnBody,
+  writeWriteId,
 } from './operation_codec.ts';
-import { MAX_WRITE_ID_BYTES, readWriteId, writeWriteId } from './write_id.ts';
 
 export const COMMAND_VERSION = 1;
 export const KIND_WRITE = 1;

@@ -19,12 +19,12 @@ import { KvError } from '../../foundation/errors.ts';
 import type { LeaseCommand } from '../../kv/model/command.ts';
 import { LEASE_ROW_BYTES, type LeasesState, NO_LEASES } from '../../kv/model/lease_state.ts';
 import { ByteReader, type ByteWriter, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
-import { readWriteId, writeWriteId } from './write_id.ts';
+import { readWriteId, writeWriteId } from './operation_codec.ts';
 
 export const KIND_LEASE_GRANT = 7;
 export const KIND_LEASE_REVOKE = 8;
-export const KIND_LEASE_RENEW = 9;
-export const KIND_LEASE_EXPIRE = 10;
+const KIND_LEASE_RENEW = 9;
+const KIND_LEASE_EXPIRE = 10;
 
 const ID_BYTES = 8;
 const NO_BYTES = new Uint8Array(0);

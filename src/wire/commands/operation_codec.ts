@@ -1,5 +1,5 @@
 /**
- * Binary encoding of the operations and comparisons within a command.
+ * Binary encoding of the parts of a command: its operations, comparisons and write ID.
  *
  *     put     1  flags key [ttlMs:varint] [lease:u64] [value]
  *                flags: 1 prevKv, 2 ttlMs present, 4 lease present, 8 ignoreValue (no value follows),
@@ -35,6 +35,7 @@ import type {
   PutOp,
   RangeOp,
   TxnBody,
+  WriteId,
 } from '../../kv/model/command.ts';
 import { MAX_TXN_DEPTH } from '../../kv/model/limits.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
@@ -309,4 +310,43 @@ function readCompare(reader: ByteReader): Compare {
 /** Returns an upper bound on the comparison's encoded size. */
 function maxCompareBytes({ key, end, value }: Compare): number {
   return key.length + (end === undefined ? 0 : end.length) + value.length + 32;
+}
+
+/** The ID of writes that need no deduplication. */
+export const NO_WRITE_ID: WriteId = Object.freeze({ session: 0, sequence: 0, acknowledgedBelow: 0 });
+
+export const MAX_WRITE_ID_BYTES = 33;
+
+/**
+ * Binary encoding of a write ID, which prevents a retried write from being applied twice.
+ *
+ *     id := 0 | session:varint [0 fingerprint:varint] sequence:varint outstanding:varint
+ *     outstanding = sequence - acknowledgedBelow
+ *
+ * @throws RangeError if `sequence` is below 1 or below `acknowledgedBelow`.
+ */
+export function writeWriteId(writer: ByteWriter, id: WriteId): void {
+  writer.varint(id.session);
+  if (id.session === 0) return;
+  if (id.sequence < 1 || id.acknowledgedBelow > id.sequence) {
+    throw new RangeError(`sequence ${id.sequence} with acknowledgedBelow ${id.acknowledgedBelow}`);
+  }
+  if (id.fingerprint !== undefined) writer.varint(0).varint(id.fingerprint);
+  writer.varint(id.sequence).varint(id.sequence - id.acknowledgedBelow);
+}
+
+/** @throws KvError PROTOCOL */
+export function readWriteId(reader: ByteReader): WriteId {
+  const session = reader.varint();
+  if (session === 0) return NO_WRITE_ID;
+  let sequence = reader.varint();
+  let fingerprint: number | undefined;
+  if (sequence === 0) {
+    fingerprint = reader.varint();
+    sequence = reader.varint();
+    if (fingerprint === 0 || sequence === 0) throw malformed('fingerprint or sequence 0');
+  }
+  const acknowledgedBelow = sequence - reader.varintUpTo(sequence, 'the number of unacknowledged writes');
+  if (fingerprint === undefined) return { session, sequence, acknowledgedBelow };
+  return { session, sequence, acknowledgedBelow, fingerprint };
 }

@@ -12,7 +12,7 @@ import { throwIfFailed } from '../../../service/failed_result.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import { encodeCommand, encodePut } from '../../../wire/commands/command_codec.ts';
-import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import type {
   GetResponse,
   RangePageRequest,

@@ -7,7 +7,7 @@ import type { Ports } from '../../../foundation/ports.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import type { Service } from '../../../service/service.ts';
-import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import { write } from '../../write.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {

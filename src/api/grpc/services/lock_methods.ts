@@ -15,7 +15,7 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Service } from '../../../service/service.ts';
-import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import { Contender, recipeStoreOf } from '../../contender.ts';
 import { write } from '../../write.ts';
 import { etcdError } from '../etcd_errors.ts';

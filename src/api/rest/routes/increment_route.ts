@@ -5,7 +5,7 @@ import { storedKeyOf } from '../../../client/requests/key_range.ts';
 import { BYTES, entryOf } from '../../../client/requests/operations.ts';
 import { txnBody, txnResponse } from '../../../client/requests/txn_form.ts';
 import type { CallOptions } from '../../../service/service.ts';
-import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import { decodeBase64 } from '../../base64.ts';
 import { REQUEST_ID } from '../../request_contexts.ts';
 import { write } from '../../write.ts';

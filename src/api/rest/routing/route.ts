@@ -18,7 +18,7 @@ import type { WriteId } from '../../../kv/model/command.ts';
 import type { DoorName } from '../../../service/caller.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import { writeIdOf } from '../../../service/write_key.ts';
-import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import { flag } from './components.ts';
 import { jsonBody } from './json_body.ts';

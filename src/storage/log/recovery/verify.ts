@@ -7,7 +7,7 @@ import { HEADER_BYTES } from '../segments/format.ts';
 import { RecordReader } from '../segments/record_reader.ts';
 import { closeAll, expectedEndOf, openSegmentFiles, readLog, type SegmentFile } from './recovery.ts';
 
-export interface LogDamage {
+interface LogDamage {
   readonly file: string;
   readonly offset: number;
   readonly problem: string;

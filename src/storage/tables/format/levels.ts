@@ -37,7 +37,7 @@ export interface KeySpan {
   readonly largestKey: Uint8Array;
 }
 
-export interface LevelsChange {
+interface LevelsChange {
   readonly removed: readonly PlacedTable[];
   readonly added: readonly PlacedTable[];
   /** Target level of the added tables. */

@@ -32,7 +32,7 @@ import {
   VERSION_VALUE_WORD,
   valueAddress,
   valueLength,
-} from '../../memtable/memtable_layout.ts';
+} from '../../memtable/memtable_memory.ts';
 import { instantiateWasm, type WasmBuild, type WasmMemory } from '../../wasm_module.ts';
 import { CUT, DESCRIPTOR_BYTES, FLUSHED, FULL, SLACK_BYTES, TOO_LARGE } from '../format/block_layout.ts';
 import type { TableInfo } from '../format/format.ts';

@@ -27,7 +27,7 @@ export type FromWorker =
 
 type Details = Readonly<Record<string, string | number | boolean>>;
 
-export type SerializedError =
+type SerializedError =
   | {
       readonly kind: 'kv';
       readonly code: ErrorCode;

@@ -86,7 +86,7 @@ export function fileNumberAllocator({ first, count }: FileNumbers): () => number
   };
 }
 
-export interface InlineRunnerOptions {
+interface InlineRunnerOptions {
   readonly disk: Disk;
   /**
    * Called after about every 256 KiB of work to yield to the event loop. Returns undefined if no yield is

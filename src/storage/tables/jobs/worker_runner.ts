@@ -26,7 +26,7 @@ import {
   type MergeJob,
 } from './job_runner.ts';
 
-export interface WorkerRunnerOptions {
+interface WorkerRunnerOptions {
   /** Overrides the worker script. Default: job_worker.ts. */
   readonly script?: URL;
   /** Whether running merges keep the process alive. Default true. */

@@ -25,7 +25,7 @@ const FRAME = 32;
 const RECENCY = 36;
 export const ENTRY_BYTES = 40;
 /** Larger blocks are never admitted. */
-export const MAX_CACHED_BLOCK_BYTES = 256 * 1024;
+const MAX_CACHED_BLOCK_BYTES = 256 * 1024;
 /** Maximum reference counts that one eviction decrements before it evicts the next frame regardless. */
 const MAX_SECOND_CHANCES = 64;
 const MIN_WINDOW = 16;

@@ -9,6 +9,7 @@
  * - An uncached payload is valid until the next block is loaded or `release` is called.
  */
 
+import { u32At } from '../../../foundation/byte_views.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
 import { crc32 } from '../../crc32.ts';
@@ -125,8 +126,7 @@ export class BlockSource {
     const { length } = stored;
     if (bytesRead !== length) throw this.#damage(table, entry, 'the file ends within a block');
     const at = length - 4;
-    const recorded =
-      (stored[at]! | (stored[at + 1]! << 8) | (stored[at + 2]! << 16) | (stored[at + 3]! << 24)) >>> 0;
+    const recorded = u32At(stored, at);
     if (crc !== recorded) throw this.#damage(table, entry, 'the checksum of a block is wrong');
     if (recorded !== this.#field(entry, INDEX_ENTRY.blockCrc))
       throw this.#damage(table, entry, 'a block is not the one that the index names');
@@ -160,8 +160,7 @@ export class BlockSource {
   #decompress(place: number, packedLength: number, target: number, rawLength: number): boolean {
     const { u8, wasm } = this.#memory;
     if (packedLength < RAW_LENGTH_BYTES) return false;
-    const recorded =
-      (u8[place]! | (u8[place + 1]! << 8) | (u8[place + 2]! << 16) | (u8[place + 3]! << 24)) >>> 0;
+    const recorded = u32At(u8, place);
     if (recorded !== rawLength) return false;
     const packed = place + RAW_LENGTH_BYTES;
     return wasm.lz4Decompress(packed, packedLength - RAW_LENGTH_BYTES, target, rawLength) === rawLength;

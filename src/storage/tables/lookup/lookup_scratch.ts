@@ -31,7 +31,7 @@ const SHORT_COPY_BYTES = 32;
 const KEY_BUFFER = 73728;
 
 /** State of a suspended lookup. The caller must stage the key again before resuming. */
-export type SavedLookup = Uint32Array;
+type SavedLookup = Uint32Array;
 
 export class LookupScratch {
   readonly #views: TableViews;

@@ -9,12 +9,12 @@
  * - Opening validates checksums, lengths and every index entry, so lookups can trust the metadata.
  * - Opening fails if the file does not match its manifest entry.
  */
+import { u32At } from '../../../foundation/byte_views.ts';
 import { corruptFile, KvError } from '../../../foundation/errors.ts';
 import { compareKeys } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import {
   CRC_BYTES,
-  type Decoded,
   decodeFilter,
   decodeFooter,
   decodeProperties,
@@ -137,7 +137,7 @@ async function loadTable(
   const footer = await readFooter(file, info);
   const propertiesSection = new Uint8Array(footer.propertiesLength);
   await readExactly(file, propertiesSection, footer.propertiesOffset);
-  const properties = unwrapDecoded(file, footer.propertiesOffset, decodeProperties(propertiesSection));
+  const properties = decodedOrThrow(file.path, footer.propertiesOffset, decodeProperties(propertiesSection));
   const difference = findMismatch(info, properties);
   if (difference !== undefined) {
     throw corruptFile(file.path, footer.propertiesOffset, `the manifest says otherwise of the ${difference}`);
@@ -151,7 +151,7 @@ async function loadTable(
     const index = memory.u8.subarray(address + layout.index, address + layout.index + footer.indexLength);
     await readExactly(file, filter, footer.filterOffset);
     await readExactly(file, index, footer.indexOffset);
-    const { blocks } = unwrapDecoded(file, footer.filterOffset, decodeFilter(filter));
+    const { blocks } = decodedOrThrow(file.path, footer.filterOffset, decodeFilter(filter));
     if (!hasValidCrc(index))
       throw corruptFile(file.path, footer.indexOffset, 'the checksum of the index is wrong');
     if (
@@ -188,7 +188,7 @@ async function readFooter(file: ReadableFile, info: TableInfo): Promise<TableFoo
   }
   const bytes = new Uint8Array(fileBytes - at);
   await readExactly(file, bytes, at);
-  const footer = unwrapDecoded(file, at, decodeFooter(bytes, fileBytes));
+  const footer = decodedOrThrow(file.path, at, decodeFooter(bytes, fileBytes));
   if (footer.fileNumber !== info.fileNumber)
     throw corruptFile(file.path, at, `the file says that it is table ${footer.fileNumber}`);
   return footer;
@@ -199,14 +199,10 @@ async function readExactly(file: ReadableFile, target: Uint8Array, offset: numbe
     throw corruptFile(file.path, offset, 'the file ends within a section');
 }
 
-function unwrapDecoded<T>(file: ReadableFile, offset: number, decoded: Decoded<T>): T {
-  return decodedOrThrow(file.path, offset, decoded);
-}
-
 /** Returns the total length of the separators, or -1 if the header disagrees with the section length. */
 function indexKeysLength(section: Uint8Array, count: number): number {
   const keysLength = section.length - INDEX_HEADER_BYTES - count * INDEX_ENTRY_BYTES - CRC_BYTES;
-  const recorded = (section[4]! | (section[5]! << 8) | (section[6]! << 16) | (section[7]! << 24)) >>> 0;
+  const recorded = u32At(section, 4);
   return keysLength === recorded ? keysLength : -1;
 }
 

@@ -11,6 +11,7 @@
  * - A window is refilled only after WebAssembly has consumed it.
  */
 
+import { u32At } from '../../../foundation/byte_views.ts';
 import { corruptFile } from '../../../foundation/errors.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
 import { MAX_PAYLOAD_BYTES, TRAILER_BYTES } from '../format/block_layout.ts';
@@ -19,7 +20,7 @@ import type { ReadableFile } from '../format/table_file.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
 /** The part of a table's index that a merge uses. */
-export interface BlockIndex {
+interface BlockIndex {
   readonly count: number;
   offset(block: number): number;
   /** Returns the block's stored length, including its trailer. */
@@ -43,7 +44,7 @@ export interface ReadableTable {
   damage?(offset: number, problem: string): Error;
 }
 
-export interface TableBounds {
+interface TableBounds {
   readonly fileBytes: number;
   readonly smallestKey: Uint8Array;
   readonly largestKey: Uint8Array;
@@ -329,8 +330,7 @@ export class MergeInput {
         throw this.#corrupt(block, 'the file ends within a block');
       const payloadLength = length - TRAILER_BYTES;
       const at = start + length - 4;
-      const crc =
-        (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
+      const crc = u32At(bytes, at);
       if (checksum.of(start, length - 4) !== crc)
         throw this.#corrupt(block, 'the checksum of a block is wrong');
       if (crc !== index.blockCrc(block))

@@ -46,7 +46,7 @@ export interface ScanTables {
   pinRuns(): PinnedRuns;
 }
 
-export interface TableScannerOptions {
+interface TableScannerOptions {
   readonly tables: ScanTables;
   readonly ports: Ports;
   readonly build?: WasmBuild;

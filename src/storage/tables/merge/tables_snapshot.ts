@@ -17,7 +17,7 @@ const WINDOW_BYTES = 256 * 1024;
 const REGION_BYTES = 256 * 1024;
 const MAX_RECORDS = 0x7fffffff;
 
-export interface TablesSnapshotOptions {
+interface TablesSnapshotOptions {
   /** The snapshot takes ownership of the pin and releases it in `release`. */
   readonly pinned: PinnedRuns;
   readonly applied: AppliedState;

@@ -47,7 +47,7 @@ const SMALLEST_REGION_BYTES = WASM_PAGE_BYTES - SLACK_BYTES;
 const LARGEST_RECORD_BYTES = MAX_PAYLOAD_BYTES + TRAILER_BYTES + SLACK_BYTES;
 const FILTER_BLOCK_BYTES = 64;
 
-export interface BlockBuilderOptions {
+interface BlockBuilderOptions {
   /** Payload bytes at which a block is closed. */
   readonly blockSizeBytes: number;
   /** Size of the block output buffer. Default 256 KiB. */

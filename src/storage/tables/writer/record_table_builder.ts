@@ -15,7 +15,7 @@ import { isCount } from '../format/format.ts';
 import { BlockBuilder } from './block_builder.ts';
 import { checkTableOptions, TableOutput, type TableOutputOptions } from './table_writer.ts';
 
-export interface RecordTablesJob extends TableOutputOptions {
+interface RecordTablesJob extends TableOutputOptions {
   /** Pages in record order. Their views must stay valid until the next page is requested. */
   readonly records: AsyncIterable<StoredRecord[]>;
   readonly build?: WasmBuild;

@@ -6,7 +6,7 @@ import { LEVEL_COUNT } from '../../../storage/tables/format/levels.ts';
 
 type Kind = 'counter' | 'gauge';
 
-/** Each name is a key of the tree's statistics (tree_stats.ts). */
+/** Each name is a key of the tree's statistics (tables_tree.ts). */
 const TREE_METRICS: readonly (readonly [name: string, kind: Kind, help: string])[] = [
   ['level0_runs', 'gauge', 'Flushes in level 0 that were not compacted yet.'],
   ['flushed_bytes', 'counter', 'Bytes written by flushes.'],
