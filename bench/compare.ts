@@ -26,6 +26,8 @@ const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const COMMIT_LENGTH = 40;
 /** Smaller differences get no verdict, however certain they are. */
 const MIN_CHANGE = 1.05;
+/** A case below this share of its earlier speed fails the comparison. Noise stays far above it. */
+const MIN_RATIO = 0.5;
 
 export interface Comparison extends PairedRatio {
   readonly case: string;
@@ -114,6 +116,11 @@ export function compareRounds(before: readonly BenchResult[], now: readonly Benc
 function judge({ ratio, low, high }: PairedRatio): Comparison['verdict'] {
   if (low > 1 && ratio > MIN_CHANGE) return 'faster';
   return high < 1 && ratio < 1 / MIN_CHANGE ? 'slower' : 'within the noise';
+}
+
+/** Returns the cases that fail the comparison. */
+export function casesTooSlow(comparisons: readonly Comparison[]): string[] {
+  return comparisons.filter(({ ratio }) => ratio < MIN_RATIO).map((comparison) => comparison.case);
 }
 
 /** `args` holds the benchmark groups and options that both versions run with. */

@@ -14,6 +14,8 @@ import {
   requireBinaries,
   skippedLine,
 } from './binaries.ts';
+import { findTestFiles } from './runner/test_files.ts';
+import { reportingSkips } from './skip.ts';
 import { test } from './suite.ts';
 
 test('a program is found where it may be executed, and only there', () => {
@@ -31,16 +33,17 @@ test('a program is found where it may be executed, and only there', () => {
   }
 });
 
-test('a missing program gives a line that says which package brings it', () => {
+test('a missing program gives a line that says which package brings it', async () => {
   const lines: string[] = [];
   const log = console.log;
   console.log = (line: string) => lines.push(line);
   try {
-    assert.is(requireBinaries(['etcd', 'etcdctl'], ['/nowhere']), undefined);
+    // A test of its own, so that this one is not skipped.
+    await reportingSkips('t', () => assert.is(requireBinaries(['etcd', 'etcdctl'], ['/nowhere']), undefined));
   } finally {
     console.log = log;
   }
-  assert.equal(lines, [skippedLine(['etcd', 'etcdctl'])]);
+  assert.equal(lines, [`\n${skippedLine(['etcd', 'etcdctl']).replace(': ', ': "t": ')}`]);
   assert.match(lines[0]!, 'apt-get install -y etcd-server etcd-client');
 });
 
@@ -49,6 +52,16 @@ test('a test file says what it needs in a comment of its own', () => {
   assert.equal(declaredBinaries('/**\n * A test.\n * needs: nats-server\n */'), ['nats-server']);
   assert.equal(declaredBinaries("const text = '// needs: etcd';"), []);
   assert.throws(() => declaredBinaries('// needs: mongod'), /mongod/);
+});
+
+test('finds a declaration, which --install reads, when a test file requires a program', () => {
+  const undeclared = findTestFiles().flatMap(({ name, source }) => {
+    if (name === 'binaries.test.js') return [];
+    const declared: string[] = declaredBinaries(source);
+    const required = source.match(/(?<=requireBinaries\(\[[^\]]*')[\w-]+(?=')/g) ?? [];
+    return required.filter((program) => !declared.includes(program)).map((program) => `${name}: ${program}`);
+  });
+  assert.equal(undeclared, []);
 });
 
 /** A fake installer that records its calls and simulates installing the packages. */

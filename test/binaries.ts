@@ -1,17 +1,21 @@
 /**
- * Finds and installs the third-party servers that some tests compare against.
+ * Finds and installs the third-party programs that some tests need.
  *
- * A test file declares them in a comment such as `// needs: etcd, etcdctl`. In a full run, the runner
- * installs exactly the declared binaries (`installMissing`). The test calls `requireBinaries` and skips
- * itself if one is missing. A policy file stops package scripts from starting services during installation.
+ * A test file declares them in a comment such as `// needs: etcd, etcdctl`, and calls `requireBinaries`,
+ * which skips if one is missing. Only `npm test -- --install` installs them (`installMissing`).
  */
 import { spawnSync } from 'node:child_process';
-import { accessSync, chmodSync, constants, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { homedir } from 'node:os';
+import { accessSync, constants, existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { homedir, tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
+import { skip } from './skip.ts';
 
 /** Maps each binary to the Debian package that provides it. */
 const PACKAGES = {
+  curl: 'curl',
+  ip: 'iproute2',
+  openssl: 'openssl',
+  ps: 'procps',
   etcd: 'etcd-server',
   etcdctl: 'etcd-client',
   'nats-server': 'nats-server',
@@ -19,11 +23,12 @@ const PACKAGES = {
   'redis-server': 'redis-server',
   patroni: 'patroni',
   pg_ctlcluster: 'postgresql',
+  // Patroni needs one of several client libraries, and apt adds none if another is present.
+  'python3-etcd': 'python3-etcd',
   'python3-etcd3': 'python3-etcd3',
   'python3-etcd3gw': 'python3-etcd3gw',
   prometheus: 'prometheus',
   promtool: 'prometheus',
-  jsonnet: 'jsonnet',
 } as const;
 
 /**
@@ -33,12 +38,19 @@ const CONDA_PACKAGES = {
   bun: 'bun',
   deno: 'deno',
   helm: 'kubernetes-helm',
-  kubectl: 'kubernetes-client',
+  node20: 'nodejs=20',
+  node24: 'nodejs=24',
   weed: 'seaweedfs',
 } as const;
 
-/** Maps each library to a file whose presence shows that it is installed. */
-const LIBRARIES: Readonly<Record<string, string>> = {
+const condaFolder = (packageName: string): string =>
+  join(homedir(), '.cache', 'kvorum-tests', 'programs', packageName.replace('=', '-'));
+
+/** The files of libraries and of particular versions, which a search of the PATH cannot find. */
+const FIXED_PATHS: Readonly<Record<string, string>> = {
+  node20: join(condaFolder(CONDA_PACKAGES.node20), 'bin', 'node'),
+  node24: join(condaFolder(CONDA_PACKAGES.node24), 'bin', 'node'),
+  'python3-etcd': '/usr/lib/python3/dist-packages/etcd/__init__.py',
   'python3-etcd3': '/usr/lib/python3/dist-packages/etcd3/__init__.py',
   'python3-etcd3gw': '/usr/lib/python3/dist-packages/etcd3gw/__init__.py',
 };
@@ -47,20 +59,17 @@ type DebianName = keyof typeof PACKAGES;
 type CondaName = keyof typeof CONDA_PACKAGES;
 export type BinaryName = DebianName | CondaName;
 
-const CONDA_FOLDER = join(homedir(), '.cache', 'kvorum-tests', 'programs');
-
 /** Extra search directories. Debian installs servers outside a regular user's PATH. */
 const EXTRA_SEARCH_PATHS = [
   '/usr/local/sbin',
   '/usr/sbin',
   '/usr/local/bin',
   '/usr/bin',
-  ...Object.values(CONDA_PACKAGES).map((name) => join(CONDA_FOLDER, name, 'bin')),
+  ...Object.values(CONDA_PACKAGES).map((name) => join(condaFolder(name), 'bin')),
 ];
 const INSTALL_TIMEOUT_MS = 300_000;
-const POLICY_FILE = '/usr/sbin/policy-rc.d';
 
-export function isBinaryName(name: string): name is BinaryName {
+function isBinaryName(name: string): name is BinaryName {
   return Object.hasOwn(PACKAGES, name) || isCondaName(name);
 }
 
@@ -70,13 +79,18 @@ function isCondaName(name: string): name is CondaName {
 
 const isDebianName = (name: BinaryName): name is DebianName => !isCondaName(name);
 
+/** Returns a PATH under which a shell finds the same programs as `findBinary`. */
+export function searchPath(): string {
+  return [process.env['PATH'] ?? [], EXTRA_SEARCH_PATHS].flat().join(delimiter);
+}
+
 /** The full path of a program, or undefined when it is not installed. */
 export function findBinary(
   name: string,
-  places: readonly string[] = [...(process.env['PATH'] ?? '').split(delimiter), ...EXTRA_SEARCH_PATHS],
+  places: readonly string[] = searchPath().split(delimiter),
 ): string | undefined {
-  const library = LIBRARIES[name];
-  if (library !== undefined) return existsSync(library) ? library : undefined;
+  const fixed = FIXED_PATHS[name];
+  if (fixed !== undefined) return existsSync(fixed) ? fixed : undefined;
   for (const place of places) {
     if (place === '') continue;
     const path = join(place, name);
@@ -90,21 +104,22 @@ export function findBinary(
   return undefined;
 }
 
-/** Returns the `skipped:` message with install commands for the missing binaries. */
+/** Returns the line that `requireBinaries` prints for the missing binaries. */
 export function skippedLine(missing: readonly BinaryName[]): string {
+  return `skipped: ${installHint(missing)}`;
+}
+
+function installHint(missing: readonly BinaryName[]): string {
   const packages = [...new Set(missing.filter(isDebianName).map((name) => PACKAGES[name]))];
   const fromConda = [...new Set(missing.filter(isCondaName).map((name) => CONDA_PACKAGES[name]))];
   const ways = [
     ...(packages.length > 0 ? [`apt-get install -y ${packages.join(' ')}`] : []),
     ...(fromConda.length > 0 ? [`micromamba install -c conda-forge ${fromConda.join(' ')}`] : []),
   ];
-  return `skipped: ${missing.join(', ')} not installed; install with: ${ways.join('; ')}`;
+  return `${missing.join(', ')} not installed; run npm test -- --install, or: ${ways.join('; ')}`;
 }
 
-/**
- * Returns the paths of the named programs. If any is missing, prints a `skipped: ...` line with install
- * commands, which the runner shows, and returns undefined.
- */
+/** Returns the paths of the named programs. If any is missing, skips (skip.ts) and returns undefined. */
 export function requireBinaries<Name extends BinaryName>(
   names: readonly Name[],
   places?: readonly string[],
@@ -117,7 +132,7 @@ export function requireBinaries<Name extends BinaryName>(
     else found[name] = path;
   }
   if (missing.length > 0) {
-    console.log(skippedLine(missing));
+    skip(installHint(missing));
     return undefined;
   }
   return found as Record<Name, string>;
@@ -157,48 +172,54 @@ function systemInstaller(): Installer {
     allowed:
       process.getuid?.() === 0 && existsSync('/etc/debian_version') && findBinary('apt-get') !== undefined,
     find: (name) => findBinary(name),
-    apt: (args) =>
-      withoutServices(() => {
-        const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive', RUNLEVEL: '1' };
-        const { status, stderr } = spawnSync('apt-get', ['-qq', ...args], {
-          env,
-          stdio: ['ignore', 'ignore', 'pipe'],
-          timeout: INSTALL_TIMEOUT_MS,
-        });
-        if (status !== 0) console.log(`apt-get ${args.join(' ')}: ${stderr.toString().trim()}`);
-        return status === 0;
-      }),
+    apt: aptWithoutServices,
     conda: (packageName) => {
       const micromamba = findBinary('micromamba');
       if (micromamba === undefined) return false;
-      const folder = join(CONDA_FOLDER, packageName);
-      const args = ['create', '-y', '-q', '-p', folder, '-c', 'conda-forge', packageName];
-      const { status, stderr } = spawnSync(micromamba, args, {
-        stdio: ['ignore', 'ignore', 'pipe'],
-        timeout: INSTALL_TIMEOUT_MS,
-      });
-      if (status !== 0) console.log(`micromamba ${args.join(' ')}: ${stderr.toString().trim()}`);
-      return status === 0;
+      return runInstaller(micromamba, [
+        'create',
+        '-y',
+        '-q',
+        '-p',
+        condaFolder(packageName),
+        '-c',
+        'conda-forge',
+        packageName,
+      ]);
     },
   };
 }
 
 /**
- * Runs `work` with a policy-rc.d file that exits with 101, which stops Debian package scripts from starting
- * services. An existing policy file is left unchanged.
+ * Runs apt-get without starting services. Package scripts find no-op versions of Debian's service commands
+ * first in their PATH. Unlike a policy-rc.d file, that changes nothing in the system if the run is killed.
  */
-function withoutServices<T>(work: () => T): T {
-  if (existsSync(POLICY_FILE)) return work();
-  writeFileSync(
-    POLICY_FILE,
-    '#!/bin/sh\n# kvorum tests: no service starts while packages are installed\nexit 101\n',
-  );
-  chmodSync(POLICY_FILE, 0o755);
+function aptWithoutServices(args: readonly string[]): boolean {
+  const stubs = mkdtempSync(join(tmpdir(), 'kvorum-apt-'));
   try {
-    return work();
+    for (const name of ['invoke-rc.d', 'deb-systemd-invoke'])
+      writeFileSync(join(stubs, name), '#!/bin/sh\n', { mode: 0o755 });
+    return runInstaller('apt-get', [
+      '-qq',
+      '-o',
+      `DPkg::Path=${stubs}:/usr/sbin:/usr/bin:/sbin:/bin`,
+      ...args,
+    ]);
   } finally {
-    if (readFileSync(POLICY_FILE, 'utf8').includes('kvorum tests')) rmSync(POLICY_FILE);
+    rmSync(stubs, { recursive: true });
   }
+}
+
+/** Prints the command, and its errors if it fails. Returns true on success. */
+function runInstaller(program: string, args: readonly string[]): boolean {
+  console.log(`${program} ${args.join(' ')}`);
+  const { status, stderr, error } = spawnSync(program, args, {
+    env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
+    stdio: ['ignore', 'ignore', 'pipe'],
+    timeout: INSTALL_TIMEOUT_MS,
+  });
+  if (status !== 0) console.log(error?.message ?? stderr.toString().trim());
+  return status === 0;
 }
 
 /** Installs the missing binaries if permitted. Returns those that are still missing. */

@@ -1,8 +1,8 @@
 /**
  * Time and iteration budgets for the seeded random tests that crash, corrupt, load or compare a store.
  *
- * By default, each test gets a third of its budget and fixed seeds, so runs are reproducible. `node
- * build/test/run.js --full` grants the full budget. KVORUM_SEED=N selects other seeds. A per-test environment
+ * By default, each test gets a third of its budget and fixed seeds, so runs are reproducible. `npm test --
+ * --full` grants the full budget. KVORUM_SEED=N selects other seeds. A per-test environment
  * variable overrides that test's duration.
  */
 const BUDGET_DIVISOR = 3;

@@ -12,7 +12,8 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const projectRoot = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
-const STEP_LIMIT_MS = 150_000;
+/** Only ends a step that hangs. */
+const STEP_LIMIT_MS = 900_000;
 
 interface Step {
   readonly name: string;

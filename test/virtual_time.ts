@@ -102,6 +102,8 @@ let virtual: VirtualTime | undefined;
  */
 export function useVirtualTime({ paced = false } = {}): void {
   virtual = new VirtualTime(paced);
+  // The next test file in this process starts in real time.
+  process.once('beforeExit', () => (virtual = undefined));
 }
 
 /** Simulates synchronous work: the clock advances at once, and timers that became due run late. */

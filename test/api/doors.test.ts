@@ -18,6 +18,7 @@ import type { Middleware } from '../../src/service/pipeline.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { base64 } from '../bytes.ts';
+import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { frame, getFields, RawClient, socketTurns } from './raw_client.ts';
@@ -173,16 +174,19 @@ test('an address has so many connections, over all doors; other addresses are no
     assert.is(tooMany[4], OPCODE.ERROR);
     assert.ok(tooMany.includes('all 3 connections that one address may have'), tooMany.toString('latin1'));
     assert.is((await dial(etcdAddress, '127.0.0.1', status).said).length, 0);
-    const other = dial(etcdAddress, '127.0.0.2', status);
-    assert.ok((await other.said).includes('200 OK'));
-    const silent = Array.from({ length: 5 }, () => dial(clientAddress, '127.0.0.3', ''));
-    await Promise.race(silent.map(({ said }) => said));
-    assert.is(silent.filter(({ socket }) => !socket.destroyed).length > 0, true);
+    if (!(await skipUnlessLoopbackRange())) {
+      const other = dial(etcdAddress, '127.0.0.2', status);
+      assert.ok((await other.said).includes('200 OK'));
+      const silent = Array.from({ length: 5 }, () => dial(clientAddress, '127.0.0.3', ''));
+      await Promise.race(silent.map(({ said }) => said));
+      assert.is(silent.filter(({ socket }) => !socket.destroyed).length > 0, true);
+      open.push(other, ...silent);
+    }
     open[1]!.socket.destroy();
     let again = await dial(etcdAddress, '127.0.0.1', status).said;
     while (again.length === 0) again = await dial(etcdAddress, '127.0.0.1', status).said;
     assert.ok(again.includes('200 OK'));
-    for (const { socket } of [...open, other, ...silent]) socket.destroy();
+    for (const { socket } of open) socket.destroy();
   }));
 
 test('large values that nobody reads stay within the bound of all answers, and are given back', () =>

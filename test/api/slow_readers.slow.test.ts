@@ -20,6 +20,7 @@ import { readRangeResponse, writeRange, writeWatch } from '../../src/wire/client
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
+import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
@@ -252,6 +253,7 @@ const DOORS: readonly (readonly [name: string, dial: Dial, overloaded: string])[
 
 for (const [name, dial, overloaded] of DOORS) {
   test(`${name}: answers that nobody reads stay within the bound, and others are answered beside them`, async () => {
+    if (await skipUnlessLoopbackRange()) return;
     const lab = await start();
     const { answers } = lab;
     const slow = await Promise.all(

@@ -9,6 +9,7 @@ import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../src/server.ts';
+import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 
 async function withWildcard(
@@ -30,7 +31,7 @@ async function withWildcard(
 
 test('clients of etcd are told the address by which they came, over gRPC and as JSON', () =>
   withWildcard(async (_server, port, peerPort) => {
-    for (const host of ['127.0.0.1', '127.0.0.2']) {
+    for (const host of (await skipUnlessLoopbackRange()) ? ['127.0.0.1'] : ['127.0.0.1', '127.0.0.2']) {
       const answer = await fetch(`http://${host}:${port}/v3/cluster/member/list`, {
         method: 'POST',
         body: '{}',

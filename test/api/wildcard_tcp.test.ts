@@ -10,9 +10,11 @@ import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { startServer } from '../../src/server.ts';
+import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 
 test('members and statuses have the address by which the client came', async () => {
+  if (await skipUnlessLoopbackRange()) return;
   const path = mkdtempSync(join(tmpdir(), 'kvorum-wildcard-'));
   const door = { clientListen: '0.0.0.0:0', peerListen: '0.0.0.0:0' };
   const config = { door, storage: { durability: 'os' as const } };

@@ -1,4 +1,5 @@
 /** Verifies generated certificates and revocation lists with openssl, and checks the names they contain. */
+// needs: openssl
 import { spawnSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -9,6 +10,7 @@ import { issueCertificate, makeAuthority } from '../../src/security/certificates
 import { namesOf } from '../../src/security/certificates/names.ts';
 import { pemBlocks } from '../../src/security/certificates/pem.ts';
 import { issueRevocationList, readRevocationList } from '../../src/security/certificates/revocation_list.ts';
+import { requireBinaries } from '../binaries.ts';
 import { testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
 
@@ -220,4 +222,4 @@ test('whatever is cut off or changed in a certificate or list, reading it ends w
     }
 });
 
-test.run();
+if (requireBinaries(['openssl']) !== undefined) test.run();

@@ -3,13 +3,15 @@
  * KVORUM_CHAOS_SECONDS and KVORUM_CHAOS_SEED override the defaults. The default seed is fixed, so the fault
  * plans are reproducible.
  */
-// needs: nats-server
+// needs: nats-server, ip
 import { spawn, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
+import { requireBinaries } from '../binaries.ts';
 import { killAll, signal, whenTestEnds } from '../end_to_end/processes.ts';
+import { skip, skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { drawPlan } from './plan.ts';
@@ -39,6 +41,11 @@ function startChaos(args: readonly string[]): Chaos {
   return { pid: child.pid!, output: () => output, ended };
 }
 
+/** A round names the faults that this machine cannot make. */
+function reportSkips(chaos: Chaos): void {
+  for (const [, what] of chaos.output().matchAll(/skipped: (.*)/g)) skip(what!);
+}
+
 const leftovers = (): string[] => readdirSync(tmpdir()).filter((name) => name.startsWith('kvorum-chaos-'));
 
 /** Command lines of all processes. */
@@ -59,7 +66,7 @@ test('rounds of faults end with every promise kept, and nothing is left behind',
   const before = leftovers();
   const chaos = startChaos(['--rounds', ROUNDS, '--seconds', SECONDS, '--seed', SEED, '--jobs', '2']);
   const status = await chaos.ended;
-  console.log(chaos.output());
+  reportSkips(chaos);
   assert.is(status, 0, chaos.output());
   assert.match(chaos.output(), new RegExp(`^${ROUNDS} rounds, 0 failed, \\d+ operations`, 'm'));
   assert.equal(leftovers(), before);
@@ -72,7 +79,7 @@ test('a cluster moves from TCP to NATS and back while clients write, and its his
     ...['--nodes', '3', '--network', 'nats', '--faults', faults],
   ]);
   const status = await chaos.ended;
-  console.log(chaos.output());
+  reportSkips(chaos);
   assert.is(status, 0, chaos.output());
   if (/skipped: NATS/.test(chaos.output())) return;
   assert.match(chaos.output(), /moveWay \d/);
@@ -81,6 +88,7 @@ test('a cluster moves from TCP to NATS and back while clients write, and its his
 });
 
 test('a run that is told to stop in the middle leaves no process, mount, namespace or directory', async () => {
+  if (skipUnlessLinux('/proc')) return;
   const before = leftovers();
   const args = ['--rounds', '2', '--seconds', '60', '--seed', '100', '--jobs', '2'];
   const chaos = startChaos(args);
@@ -98,8 +106,10 @@ test('a run that is told to stop in the middle leaves no process, mount, namespa
     const mounted = readFileSync('/proc/mounts', 'utf8').includes(root);
     return running.length === 0 && !mounted && !leftovers().includes(root) ? true : undefined;
   });
-  const namespaces = spawnSync('ip', ['netns', 'list']);
-  if (namespaces.status === 0) assert.not.match(namespaces.stdout.toString(), new RegExp(`kc${chaos.pid}n`));
+  const programs = requireBinaries(['ip']);
+  if (programs === undefined) return;
+  const namespaces = spawnSync(programs.ip, ['netns', 'list']);
+  assert.not.match(namespaces.stdout.toString(), new RegExp(`kc${chaos.pid}n`));
 });
 
 test('the same seed draws the same plan, another seed another', () => {

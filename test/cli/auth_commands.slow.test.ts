@@ -1,8 +1,10 @@
 /** Tests `kvorum auth`, `user` and `role` as processes against one node, and the effect of `--user`. */
+// needs: ps
 
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { requireBinaries } from '../binaries.ts';
 import {
   Command,
   kvorum,
@@ -12,6 +14,7 @@ import {
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
+import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 
@@ -111,7 +114,7 @@ test('a password comes from a file, and one on the command line is not seen by o
     'INVALID_ARGUMENT',
   );
   await assertRejected(['user', 'list', '--user', 'root', '--password-file', `${file}s`], 'CONFIG_INVALID');
-  if (process.platform === 'linux') {
+  if (!skipUnlessLinux('/proc') && requireBinaries(['ps']) !== undefined) {
     const watch = new Command(['watch', 'a', '--user', 'root:secret'], {
       env: { KVORUM_ENDPOINTS: node.endpoint },
     });

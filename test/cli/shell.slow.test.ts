@@ -15,6 +15,7 @@ import {
   UNMEASURED_MAIN,
 } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
+import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 
@@ -49,6 +50,7 @@ test('a reader that has enough ends a command quietly', async () => {
   const { stdout, stderr } = await bash('kvorum scan many/ | head -n 1 | cut -c1-8');
   assert.is(stdout, 'many/0\tv\n');
   assert.is(stderr, '');
+  if (skipUnlessLinux('/dev/full')) return;
   const full = await bash('kvorum scan many/ > /dev/full || echo $?');
   assert.is(full.stdout, '1\n');
   assert.match(full.stderr, /^kvorum: the output can't be written: ENOSPC.*\n$/);

@@ -18,6 +18,7 @@ import {
   whenTestEnds,
 } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
+import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually, until } from '../waiting.ts';
 
@@ -108,6 +109,7 @@ for (const [what, output] of [
   ['on a full disk', () => '/dev/full'],
 ] as const)
   test(`serves, and ends at SIGTERM, when the log is ${what}`, async () => {
+    if (output !== fullPipe && skipUnlessLinux('/dev/full')) return;
     const { args, endpoint } = await nodePlace();
     const node = new Command(args, redirectedTo(output()));
     await leaderPid(endpoint);
@@ -138,6 +140,7 @@ test('stops in order when SIGTERM arrives twice under a parent such as `local`',
 });
 
 test('logs text on a terminal, and stops in order when the terminal closes or is paused', async () => {
+  if (skipUnlessLinux("util-linux's script")) return;
   const { args, endpoint } = await nodePlace();
   const node = onTerminal(args);
   const nodePid = await node.shows(/INFO.*role.*leader/);

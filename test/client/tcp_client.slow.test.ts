@@ -10,6 +10,7 @@ import { connectWith } from '../../src/client/connect.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { SAMPLE_ALARM, SAMPLE_HASH, SAMPLE_UPGRADE } from '../api/fake_maintenance.ts';
 import { failureOf } from '../outcomes.ts';
+import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
@@ -303,6 +304,7 @@ test('connect says which endpoints were tried and why each failed', async () => 
 
 test('all endpoints that are named are tried, however many there are', () =>
   withCluster(1, async (nodes) => {
+    if (await skipUnlessLoopbackRange()) return;
     const dead = await FaultyProxy.start('127.0.0.1:1');
     await dead.close();
     const port = Number(dead.address.split(':')[1]);

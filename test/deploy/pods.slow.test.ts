@@ -13,6 +13,7 @@ import { connect } from '../../src/index.ts';
 import { issueCertificate, makeAuthority } from '../../src/security/certificates/authority.ts';
 import { requireBinaries } from '../binaries.ts';
 import { statusOf, whenTestEnds } from '../end_to_end/processes.ts';
+import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { type Manifest, parseManifests, ROOT, render } from './chart.ts';
@@ -63,8 +64,7 @@ async function waitUntilReady(pod: Pod): Promise<void> {
 }
 
 test('a cluster lives through all that its pods go through', async () => {
-  // Only Linux routes all of 127.0.0.0/8 to loopback.
-  if (process.platform !== 'linux') return;
+  if (await skipUnlessLoopbackRange()) return;
   const { pods, graceMs, mayJoin } = clusterOf(parseManifests(readFileSync(PLAIN_MANIFESTS_PATH, 'utf8')), 4);
   const [first, second, third, fourth] = pods as [Pod, Pod, Pod, Pod];
   const founders = [first, second, third];
@@ -150,7 +150,7 @@ test('a cluster lives through all that its pods go through', async () => {
 
 test('one certificate serves all pods, on all ports, and a pod that joins', async () => {
   const helm = requireBinaries(['helm'])?.helm;
-  if (process.platform !== 'linux' || helm === undefined) return;
+  if (helm === undefined || (await skipUnlessLoopbackRange())) return;
   const secret = 'kvorum-tls';
   const tls = { clients: { secret }, peers: { secret } };
   const { pods, image, files } = clusterOf(render(helm, { founders: 1, replicas: 2, tls }), 2);

@@ -4,12 +4,13 @@
  * Addresses in the pages are replaced with unused loopback addresses. Long-running commands move to the
  * background after their first output.
  */
-// needs: etcdctl, nats-server
+// needs: etcdctl, nats-server, curl, openssl
 import * as assert from 'uvu/assert';
+import { requireBinaries } from '../binaries.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { blocksOf, PAGES } from './blocks.ts';
-import { type PageSetting, runPage } from './page_shell.ts';
+import { type PageSetting, runPage, skipUnlessPagesRun } from './page_shell.ts';
 
 interface Setting extends PageSetting {
   /** Why the commands of the page are not run here. */
@@ -51,9 +52,12 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
   },
 };
 
+const canRun =
+  requireBinaries(['etcdctl', 'nats-server', 'curl', 'openssl']) !== undefined &&
+  !(await skipUnlessPagesRun());
 /** Pages mostly wait for their nodes, so several run concurrently, each on its own addresses. */
 const lanes: Promise<void>[] = Array.from({ length: 3 }, () => Promise.resolve());
-for (const page of PAGES) {
+for (const page of canRun ? PAGES : []) {
   const blocks = blocksOf(page).filter(({ language }) => language === 'sh');
   if (blocks.length === 0 || SETTINGS[page]?.skip !== undefined) continue;
   const ran = lanes.shift()!.then(() => runPage(page, blocks, SETTINGS[page]));

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { type Block, blocksOf, textOf } from './blocks.ts';
-import { type PageSetting, runPage } from './page_shell.ts';
+import { type PageSetting, runPage, skipUnlessPagesRun } from './page_shell.ts';
 
 const PAGE = 'docs/disasters.md';
 
@@ -75,4 +75,4 @@ for (const [heading, setting] of Object.entries(DISASTERS))
 
 test.after(killAll);
 
-test.run();
+if (!(await skipUnlessPagesRun())) test.run();

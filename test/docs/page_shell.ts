@@ -3,6 +3,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { temporaryDirectory, UNMEASURED_MAIN } from '../end_to_end/processes.ts';
+import { skipUnlessLinux, skipUnlessLoopbackRange } from '../skip.ts';
 import { type Block, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 120_000;
@@ -69,6 +70,11 @@ npm() {
 }
 trap 'for file in *.pid; do kill "$(cat "$file")" 2> /dev/null || true; done; wait' EXIT
 `;
+
+/** Returns true, after a `skip`, where `runPage` cannot work. */
+export async function skipUnlessPagesRun(): Promise<boolean> {
+  return skipUnlessLinux("GNU's shell tools") || (await skipUnlessLoopbackRange());
+}
 
 /** Runs the blocks of a page as one script. */
 export async function runPage(

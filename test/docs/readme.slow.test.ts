@@ -5,6 +5,7 @@ import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
+import { requireBinaries } from '../binaries.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { listenOn } from '../free_ports.ts';
 import { test } from '../suite.ts';
@@ -86,4 +87,4 @@ test('the program of the page runs in an empty project, with the package from a 
 
 test.after(killAll);
 
-test.run();
+if (requireBinaries(['etcdctl']) !== undefined) test.run();

@@ -1,5 +1,5 @@
 /** Runs the commands of docs/security.md, and checks that the clusters they start are secure. */
-// needs: etcdctl
+// needs: etcdctl, curl
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
@@ -19,9 +19,8 @@ import { freePorts } from '../free_ports.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { blocksOf } from './blocks.ts';
-import { runPage } from './page_shell.ts';
+import { runPage, skipUnlessPagesRun } from './page_shell.ts';
 
-requireBinaries(['etcdctl']);
 const PAGE = 'docs/security.md';
 const [first, ...others] = blocksOf(PAGE).filter(({ language }) => language === 'sh');
 const commands = first!.text
@@ -51,6 +50,7 @@ async function succeed(args: readonly string[]): Promise<string> {
 }
 
 test('three commands start a cluster that serves root, refuses strangers and keeps a signed audit log', async () => {
+  if (requireBinaries(['etcdctl', 'curl']) === undefined) return;
   process.chdir(temporaryDirectory());
   assert.is(commands.length, 3);
   await succeed(init);
@@ -113,13 +113,15 @@ test('local --secure makes the folder, and fails without locking the data when r
   assert.match((await kvorum([...args, '--transport', 'nats'])).stderr, 'needs --transport tcp');
 });
 
-test('the commands for several machines enforce rights, and revoke a user on running nodes', () =>
-  runPage(PAGE, others, {
+test('the commands for several machines enforce rights, and revoke a user on running nodes', async () => {
+  if (await skipUnlessPagesRun()) return;
+  await runPage(PAGE, others, {
     before: ['', '', '', 'kvorum put other x --user ann 2>&1 | grep PERMISSION_DENIED'],
     after: `for _ in $(seq 50); do kvorum get app/colour --user ann 2> refusal || break; sleep 0.1; done
 grep CERT_REVOKED refusal
 kvorum member list | grep 10.0.0.2:7401`,
-  }));
+  });
+});
 
 test.after(killAll);
 test.run();

@@ -10,6 +10,7 @@ import { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { fillDisk, freeDiskSpace } from '../chaos/small_disk.ts';
 import { freePorts } from '../free_ports.ts';
+import { skip } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { killAll, kvorum, serve, statusOf, temporaryDirectory, whenTestEnds } from './processes.ts';
@@ -32,7 +33,7 @@ function smallDisk(): string | undefined {
 test('writes become NO_SPACE on a full disk while reads go on, and room heals it', async () => {
   const disk = smallDisk();
   if (disk === undefined) {
-    console.log('skipped: a small tmpfs can only be mounted by root');
+    skip('needs a small tmpfs: run it as root on Linux');
     return;
   }
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
@@ -113,7 +114,7 @@ test('a node whose disk was filled while it was down starts, gives what it holds
   for (const ending of ['SIGKILL', 'SIGTERM'] as const) {
     const disk = smallDisk();
     if (disk === undefined) {
-      console.log('skipped: a small tmpfs can only be mounted by root');
+      skip('needs a small tmpfs: run it as root on Linux');
       return;
     }
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];

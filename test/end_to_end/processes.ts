@@ -16,7 +16,7 @@ import { fileURLToPath } from 'node:url';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { freePorts, listenOn } from '../free_ports.ts';
+import { freePorts, reservePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
 
 /** The unbundled CLI entry point. */
@@ -63,11 +63,13 @@ export async function killAllWithGrace(leftOpenMs: number): Promise<void> {
   for (const child of running) child.kill('SIGKILL');
   for (const pid of trackedPids) signal(pid, 'SIGKILL');
   await Promise.all(ended);
-  setTimeout(() => {
+  const timer = setTimeout(() => {
     const open = process.getActiveResourcesInfo().join(', ');
     console.error(`something is still open after the last test (${open}): ending the process`);
     process.exit(1);
   }, leftOpenMs).unref();
+  // Nothing was left open, and the process may go on with another test file.
+  process.once('beforeExit', () => clearTimeout(timer));
 }
 
 /** Registers a callback that runs when the test process exits, after all children are killed. */
@@ -294,8 +296,6 @@ export async function startLocal(
 export async function localBasePort(nodes: number): Promise<number> {
   for (;;) {
     const clients = await freePorts(nodes, 10);
-    const peers = await Promise.all(clients.map((port) => listenOn(port + 1)));
-    await Promise.all(peers.map((server) => server && new Promise((resolve) => server.close(resolve))));
-    if (peers.every((server) => server !== undefined)) return clients[0]!;
+    if (await reservePorts(clients.map((port) => port + 1))) return clients[0]!;
   }
 }

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { type EmbeddedStore, KvError, open } from '../../src/index.ts';
 import { failureIfAny } from '../outcomes.ts';
+import { skip } from '../skip.ts';
 import { test } from '../suite.ts';
 import { killAll, temporaryDirectory } from './processes.ts';
 
@@ -73,7 +74,7 @@ console.log('all written');
 `;
 
 test('a process without file descriptors for a while keeps its store', () => {
-  if (process.platform === 'win32') return console.log('skipped: Windows has no ulimit');
+  if (process.platform === 'win32') return skip('needs ulimit, which Windows lacks');
   const words = ['-c', 'ulimit -n 400 && exec "$@"', 'sh', process.execPath, '--input-type=module', '-'];
   const { stdout, stderr } = spawnSync('sh', words, {
     cwd: temporaryDirectory(),

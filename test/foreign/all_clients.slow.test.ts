@@ -4,7 +4,7 @@
  * its clients. No client may lose a lease, a lock, a write or an event.
  */
 // waits: while the cluster is in trouble
-// needs: etcdctl, patroni, pg_ctlcluster, python3-etcd3, python3-etcd3gw
+// needs: etcdctl, patroni, pg_ctlcluster, python3-etcd, python3-etcd3, python3-etcd3gw
 import { spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { noop } from 'cockatiel';
@@ -15,6 +15,7 @@ import { requireBinaries } from '../binaries.ts';
 import { nodeEndpointName } from '../chaos/hello_names.ts';
 import { Links } from '../chaos/links.ts';
 import { killAllWithGrace, killOnExit } from '../end_to_end/processes.ts';
+import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually, sleep } from '../waiting.ts';
 import { Patroni, postgresBinDirectory } from './patroni.ts';
@@ -143,10 +144,11 @@ test('all clients at once keep what they hold while the leader dies and a member
     'etcdctl',
     'patroni',
     'pg_ctlcluster',
+    'python3-etcd',
     'python3-etcd3',
     'python3-etcd3gw',
   ]);
-  if (programs === undefined) return;
+  if (programs === undefined || skipUnlessLinux('/proc')) return;
   const links = new Links();
   const trio = await ThreeNodeCluster.start({ links, config: { node: { tokenTtlMs: TOKEN_TTL_MS } } });
   await enableUsers(new Etcdctl(programs.etcdctl, trio.endpoints));

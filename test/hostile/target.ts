@@ -14,6 +14,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { Command, temporaryDirectory } from '../end_to_end/processes.ts';
+import { skipUnlessLinux } from '../skip.ts';
 import { eventually } from '../waiting.ts';
 import { sendHttp, type TlsClient } from './whole_request.ts';
 
@@ -166,9 +167,9 @@ export class Target {
     return new Map(lines.map((line) => [line.replace(/ \S+$/, ''), Number(/\S+$/.exec(line)?.[0])]));
   }
 
-  /** Counts the node's inbound connections. Returns 0 on platforms other than Linux. */
+  /** Counts the node's inbound connections. Skips and returns 0 on platforms other than Linux. */
   #connections(): number {
-    if (process.platform !== 'linux') return 0;
+    if (skipUnlessLinux('/proc')) return 0;
     const ports = [this.clients, this.peers].map((address) => Number(address.split(':')[1]));
     const rows = readFileSync('/proc/net/tcp', 'latin1').split('\n').slice(1);
     return rows.filter((row) => {

@@ -1,10 +1,11 @@
 /**
  * Sends the same transactions and ranges to the state machine and to a real etcd. The responses must match in
- * every field. Skipped with a message if etcd is not installed.
+ * every field.
  *
  * Both stores start empty and receive the same writes, so their revisions match without a mapping.
  */
-import { spawn, spawnSync } from 'node:child_process';
+// needs: etcd
+import { spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -12,6 +13,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { CommandResult, Compare, Operation, RangeOp, TxnBody } from '../../src/kv/model/command.ts';
+import { requireBinaries } from '../binaries.ts';
 import { base64, text } from '../bytes.ts';
 import { freePort } from '../free_ports.ts';
 import { test } from '../suite.ts';
@@ -187,14 +189,12 @@ function ourText(result: CommandResult): string {
 }
 
 test('random transactions get the same answers from the state machine and from etcd', async () => {
-  if (spawnSync('etcd', ['--version']).status !== 0) {
-    console.log('skipped: etcd is not installed');
-    return;
-  }
+  const binaries = requireBinaries(['etcd']);
+  if (binaries === undefined) return;
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-etcd-'));
   const [client, peer] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
   const etcd = spawn(
-    'etcd',
+    binaries.etcd,
     [
       '--data-dir',
       directory,

@@ -2,7 +2,7 @@
  * Runs every kind of client against three nodes with all security features enabled. No call may fail while
  * the certificates, the CA and the token signing key are rotated.
  */
-// needs: etcdctl
+// needs: etcdctl, curl
 import { execFile } from 'node:child_process';
 import type { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
@@ -20,7 +20,7 @@ import { eventually } from '../waiting.ts';
 import { type CertificateFiles, newAuthority, newSigningKey, PASSWORD, SecuredTrio } from './secured_trio.ts';
 
 const run = promisify(execFile);
-const binaries = requireBinaries(['etcdctl']);
+const binaries = requireBinaries(['etcdctl', 'curl']);
 let trio: SecuredTrio;
 
 test.before(async () => {

@@ -12,6 +12,7 @@ import { type Server, startServer } from '../../src/server.ts';
 import { highestUsageRatio } from '../../src/wiring/server/metrics/node_metrics.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
+import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { Scrape } from './scrape.ts';
@@ -143,7 +144,7 @@ test('the process tells of its time, memory and files', async () => {
   assert.ok(now.value('process_resident_memory_bytes') > now.value('kvorum_heap_used_bytes'));
   assert.ok(Math.abs(now.value('process_start_time_seconds') - performance.timeOrigin / 1_000) < 5);
   assert.ok(now.value('kvorum_event_loop_delay_seconds_count') > 0);
-  if (process.platform !== 'linux') return;
+  if (skipUnlessLinux('/proc')) return;
   assert.ok(now.value('process_open_fds') > 10);
   assert.ok(now.value('process_max_fds') > now.value('process_open_fds'));
 });

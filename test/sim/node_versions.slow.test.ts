@@ -1,41 +1,41 @@
-/**
- * Tests that a seed produces the same run on the other supported Node version, if npm can fetch that version.
- */
+/** Tests Kvorum on the other supported version of Node: 24, or 20 if this is 24. */
+// needs: node20, node24
 import { spawnSync } from 'node:child_process';
+import { delimiter, dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
+import { requireBinaries } from '../binaries.ts';
 import { test } from '../suite.ts';
 
 const SCENARIO_SCRIPT = fileURLToPath(new URL('./life.js', import.meta.url));
+const RUNNER = fileURLToPath(new URL('../run.js', import.meta.url));
 const SEEDS = ['1', '2', '3', '4', '5', '6'];
 const LIMIT_MS = 240_000;
 
-function hashes(command: string, args: readonly string[]): string[] {
-  const { status, stdout, stderr, error } = spawnSync(command, [...args, SCENARIO_SCRIPT, ...SEEDS], {
+/** Returns the output of a script. `node` means the same version in its child processes. */
+function run(node: string, ...args: string[]): string {
+  const env = { ...process.env, PATH: `${dirname(node)}${delimiter}${process.env['PATH']}` };
+  const { status, stdout, stderr, error } = spawnSync(node, args, {
+    env,
     encoding: 'utf8',
     timeout: LIMIT_MS,
   });
-  assert.is(status, 0, `${error?.message ?? ''} ${stderr}`);
-  return stdout.trim().split('\n');
+  assert.is(status, 0, `${error?.message ?? ''} ${stdout} ${stderr}`);
+  return stdout;
 }
 
-function versionOf(args: readonly string[]): string | undefined {
-  const { status, stdout } = spawnSync('npx', [...args, '--version'], {
-    encoding: 'utf8',
-    timeout: LIMIT_MS,
+const major = process.version.startsWith('v24.') ? '20' : '24';
+const other = requireBinaries([`node${major}`])?.[`node${major}`];
+
+if (other !== undefined) {
+  test(`the same seeds give the same traces on Node ${major} as on ${process.version}`, () => {
+    assert.match(run(other, '--version'), `v${major}.`);
+    assert.is(run(other, SCENARIO_SCRIPT, ...SEEDS), run(process.execPath, SCENARIO_SCRIPT, ...SEEDS));
   });
-  return status === 0 ? stdout.trim() : undefined;
-}
 
-const otherMajor = process.version.startsWith('v24.') ? '20' : '24';
-const npxArgs = ['-y', '-p', `node@${otherMajor}`, 'node'];
-const version = versionOf(npxArgs);
-
-if (version === undefined || !version.startsWith(`v${otherMajor}.`)) {
-  console.log(`skipped: npm can't get node@${otherMajor} here`);
-} else {
-  test(`the same seeds give the same traces on Node ${version} as on ${process.version}`, () => {
-    assert.equal(hashes('npx', npxArgs), hashes(process.execPath, []));
+  // Releases of Node differ in their buffers, files, threads and sockets.
+  test(`passes the quick tests of threads, embedded stores and the log when run on Node ${major}`, () => {
+    run(other, RUNNER, '--quick', '--no-skips', 'threads', 'embedded', 'storage/log');
   });
 }
 

@@ -13,6 +13,7 @@ import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { lockDirectory } from '../../src/storage/disk/directory_lock.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
+import { skip } from '../skip.ts';
 import { test } from '../suite.ts';
 
 const SCRIPT = fileURLToPath(new URL('./lock_process.js', import.meta.url));
@@ -93,8 +94,8 @@ const LOCK_MECHANISMS = [
 
 for (const { way, flock } of LOCK_MECHANISMS) {
   test(`two containers on one volume: one of them opens it (${way})`, async () => {
-    if (!canUnshare) return console.log('skipped: namespaces can only be made by root');
-    if (flock && !hasFlock) return console.log('skipped: there is no command flock');
+    if (!canUnshare) return skip('needs namespaces: run it as root on Linux');
+    if (flock && !hasFlock) return skip('needs flock: install util-linux');
     const root = newRoot();
     const [one, other] = await Promise.all(
       [1, 2].map(() => LockProcess.start(root, { container: true, flock })),
@@ -143,7 +144,7 @@ for (const { way, flock } of LOCK_MECHANISMS) {
 }
 
 test('refuses a second container when LOCK was removed', async () => {
-  if (!canUnshare || !hasFlock) return console.log('skipped: needs namespaces (root) and the command flock');
+  if (!canUnshare || !hasFlock) return skip('needs namespaces and flock: run it as root on Linux');
   const root = newRoot();
   const [one, other] = await Promise.all([1, 2].map(() => LockProcess.start(root, { container: true })));
   assert.is(await one!.send('lock'), 'locked');
@@ -153,7 +154,7 @@ test('refuses a second container when LOCK was removed', async () => {
 });
 
 test('whoever can lock files sees the socket of a holder that cannot, and the reverse', async () => {
-  if (!canUnshare || !hasFlock) return console.log('skipped: needs namespaces (root) and the command flock');
+  if (!canUnshare || !hasFlock) return skip('needs namespaces and flock: run it as root on Linux');
   const root = newRoot();
   const [able, unable] = await Promise.all(
     [true, false].map((flock) => LockProcess.start(root, { container: true, flock })),

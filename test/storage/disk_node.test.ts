@@ -10,6 +10,7 @@ import * as assert from 'uvu/assert';
 import { lockDirectory } from '../../src/storage/disk/directory_lock.ts';
 import { DiskError, writeFully, writeFullySync } from '../../src/storage/disk/disk.ts';
 import { freeBytes, NodeDisk, toDiskError } from '../../src/storage/disk/node_disk.ts';
+import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { diskConformance } from './disk_conformance.ts';
 
@@ -166,7 +167,7 @@ test('a LOCK whose process lives is honoured even where its socket cannot be see
 });
 
 test('a LOCK whose process was killed is stale even where its parent never asks what became of it', async () => {
-  if (process.platform !== 'linux') return;
+  if (skipUnlessLinux('/proc')) return;
   const root = newRoot();
   const module = new URL('../../src/storage/disk/node_disk.js', import.meta.url).href;
   // The shell execs `sleep`, which never reaps the child, so the killed holder stays a zombie.

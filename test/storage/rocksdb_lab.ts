@@ -10,17 +10,18 @@ import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import type { LevelOpen } from '../../src/storage/rocksdb/level_binding.ts';
 import { loadRocksDb, RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree.ts';
+import { skip } from '../skip.ts';
 
 export const ports = realPorts();
 export const disk = new NodeDisk();
 
-/** Loads the binding. Prints `skipped: ...` and returns undefined if it is unavailable. */
+/** Loads the binding. Skips and returns undefined if it is unavailable. */
 export async function loadOrSkip(): Promise<LevelOpen | undefined> {
   try {
     return await loadRocksDb(ports.timers);
   } catch (error) {
     if (!(error instanceof KvError) || error.code !== 'TREE_UNAVAILABLE') throw error;
-    console.log(`skipped: ${error.message}`);
+    skip(error.message);
     return undefined;
   }
 }

@@ -9,6 +9,7 @@ import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf, failureOf, thrownBy } from '../outcomes.ts';
 import { unpackProgram } from '../releases/kept_program.ts';
+import { skip } from '../skip.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 
@@ -79,7 +80,7 @@ test('closes quietly when the program has removed the directory', async () => {
 });
 
 test('creates LOCK again and continues when only LOCK is removed', async () => {
-  if (!hasFlock) return console.log('skipped: there is no command flock');
+  if (!hasFlock) return skip('needs flock: install util-linux');
   const [store, path] = await runningStore();
   fs.rmSync(`${path}/LOCK`);
   await store.put('after', 'x');
@@ -90,7 +91,7 @@ test('creates LOCK again and continues when only LOCK is removed', async () => {
 });
 
 test('excludes release 0.2.0 in another container, and stops when that got in without LOCK', async () => {
-  if (!canUnshare || !hasFlock) return console.log('skipped: needs namespaces (root) and the command flock');
+  if (!canUnshare || !hasFlock) return skip('needs namespaces and flock: run it as root on Linux');
   const [store, path] = await runningStore();
   const program = `const { open } = await import(process.argv[1]);
     const store = await open({ path: process.argv[2] });

@@ -2,7 +2,7 @@
  * Tests third-party clients over TLS on both ports of a node: etcdctl, curl, and the Node.js HTTP client
  * during certificate rotation.
  */
-// needs: etcdctl
+// needs: etcdctl, curl
 import { execFile } from 'node:child_process';
 import { copyFileSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';
@@ -13,7 +13,7 @@ import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { Etcdctl, waitForOutput } from '../api/grpc/etcdctl.ts';
-import { findBinary, requireBinaries } from '../binaries.ts';
+import { requireBinaries } from '../binaries.ts';
 import { testCertificates } from '../certificates.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
@@ -82,7 +82,7 @@ if (binaries !== undefined) {
   });
 }
 
-const curl = findBinary('curl');
+const curl = requireBinaries(['curl'])?.curl;
 if (curl !== undefined) {
   const flags = ['-sS', '--cacert', ca.certificate];
   const files = ['--cert', client.certificate, '--key', client.key];

@@ -1,4 +1,5 @@
 /** Tests whom servers and clients trust: intermediate authorities, revocation lists, and their expiry. */
+// needs: openssl
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -11,6 +12,7 @@ import { connect } from '../../src/index.ts';
 import { issueRevocationList } from '../../src/security/certificates/revocation_list.ts';
 import type { TlsOptions } from '../../src/security/tls/tls_options.ts';
 import { type Server, type ServerOptions, startServer } from '../../src/server.ts';
+import { requireBinaries } from '../binaries.ts';
 import { testCertificates } from '../certificates.ts';
 import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
@@ -57,6 +59,7 @@ const listOf = (authority: string, revoked: string[], days?: number, nowMs = Dat
     { nowMs, days },
   );
 
+if (requireBinaries(['openssl']) === undefined) process.exit(0);
 issue('root', undefined, AUTHORITY);
 for (const name of ['issuing', 'sibling']) issue(name, 'root', AUTHORITY);
 for (const name of ['node', 'peer', 'ann', 'bob']) issue(name, 'issuing', NODE);

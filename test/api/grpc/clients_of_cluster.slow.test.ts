@@ -2,10 +2,12 @@
  * Runs unmodified etcd clients against three nodes: the npm package `etcd3`, and `curl` on the JSON gateway.
  * The clients use different nodes and keep working after the leader dies.
  */
+// needs: curl
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { Etcd3, EtcdLockFailedError } from 'etcd3';
 import * as assert from 'uvu/assert';
+import { requireBinaries } from '../../binaries.ts';
 import { base64 } from '../../bytes.ts';
 import {
   killAllWithGrace,
@@ -213,4 +215,4 @@ test.after(async () => {
   await killAllWithGrace(TTL_SECONDS * 1_000 + 3_000);
 });
 
-test.run();
+if (requireBinaries(['curl']) !== undefined) test.run();

@@ -17,6 +17,7 @@ import {
   whenTestEnds,
 } from '../../end_to_end/processes.ts';
 import { freePorts } from '../../free_ports.ts';
+import { skipUnlessLinux } from '../../skip.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';
 
@@ -145,4 +146,4 @@ test('where nothing can be drawn over it prints one table', async () => {
 
 test.after(killAll);
 
-test.run();
+if (!skipUnlessLinux("util-linux's script")) test.run();

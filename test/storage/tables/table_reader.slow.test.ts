@@ -21,6 +21,7 @@ import { LookupScratch } from '../../../src/storage/tables/lookup/lookup_scratch
 import { DEFER_TO_MAIN, TableReader } from '../../../src/storage/tables/lookup/table_reader.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import { seeded } from '../../seeded.ts';
+import { skipUnlessLinux } from '../../skip.ts';
 import { test } from '../../suite.ts';
 import { sleep } from '../../waiting.ts';
 
@@ -194,8 +195,8 @@ test('keeps no file of a table that was replaced', () =>
       newest = await flush(200);
       await tree.settled();
       for (let i = 0; i < 400; i++) reader.get(key(i), newest);
-      // Only Linux lists open descriptors in /proc.
-      const open = (process.platform === 'linux' ? readdirSync('/proc/self/fd') : []).flatMap((fd) => {
+      const isListed = !skipUnlessLinux('/proc');
+      const open = (isListed ? readdirSync('/proc/self/fd') : []).flatMap((fd) => {
         try {
           return [readlinkSync(`/proc/self/fd/${fd}`)];
         } catch {
@@ -205,7 +206,7 @@ test('keeps no file of a table that was replaced', () =>
       });
       const deleted = open.filter((target) => target.startsWith(directory) && target.endsWith('(deleted)'));
       assert.equal(deleted, []);
-      assert.ok(process.platform !== 'linux' || open.some((target) => target.startsWith(directory)));
+      assert.ok(!isListed || open.some((target) => target.startsWith(directory)));
     }
     reader.close();
   }));

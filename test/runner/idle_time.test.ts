@@ -1,7 +1,7 @@
 /** Tests how the test runner measures idle CPU time. */
 import * as assert from 'uvu/assert';
+import { test } from '../suite.ts';
 import { idleShare, processorTimes } from './idle_time.ts';
-import { test } from './suite.ts';
 
 test('the share of idle time is that since the last look', () => {
   const before = { idleMs: 1_000, allMs: 8_000 };

@@ -1,0 +1,96 @@
+/** The test files: which exist, which are long, how long each takes, and which share a process. */
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join, relative } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+export const projectRoot = fileURLToPath(new URL('../../..', import.meta.url));
+
+/** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
+export const LONG_FILES: readonly string[] = [
+  // Installations, other runtimes and other people's systems.
+  'deploy/pods.slow.test.js',
+  'docs/readme.slow.test.js',
+  'drill/drill.slow.test.js',
+  'foreign/all_clients.slow.test.js',
+  'package/projects.slow.test.js',
+  'package/runtimes.slow.test.js',
+  'sim/node_versions.slow.test.js',
+  // Long random runs.
+  'chaos/chaos.slow.test.js',
+  'differential/etcd.slow.test.js',
+  'raft/schedules.slow.test.js',
+  'sim/check/speed.slow.test.js',
+  'storage/trees/byte_flip.slow.test.js',
+  'storage/trees/crash_every_operation.slow.test.js',
+  'storage/trees/metamorphic.slow.test.js',
+];
+
+const FILES_PER_PROCESS = 30;
+/** Estimates for files that have no recorded duration. */
+const NEW_QUICK_SECONDS = 1;
+const NEW_SLOW_SECONDS = 30;
+
+/** An alternative folder of compiled tests, which are their own sources. The runner's own test sets it. */
+const rootOverride = process.env['KVORUM_TEST_ROOT'];
+const builtRoot = rootOverride ?? join(projectRoot, 'build', 'test');
+const RECORD = join(rootOverride ?? join(projectRoot, 'test', 'runner'), 'seconds.json');
+
+export interface TestFile {
+  /** The compiled file's path below build/test/. */
+  readonly name: string;
+  readonly path: string;
+  readonly source: string;
+  readonly slow: boolean;
+  /** The recorded duration, or an estimate. */
+  readonly seconds: number;
+}
+
+function readRecord(): Record<string, number> {
+  return existsSync(RECORD) ? JSON.parse(readFileSync(RECORD, 'utf8')) : {};
+}
+
+/** Lists the compiled tests by name. Omits those whose source is gone, as after a rename. */
+export function findTestFiles(): TestFile[] {
+  const record = readRecord();
+  return readdirSync(builtRoot, { withFileTypes: true, recursive: true })
+    .filter((entry) => entry.isFile() && entry.name.endsWith('.test.js'))
+    .map((entry) => join(entry.parentPath, entry.name))
+    .sort()
+    .flatMap((path) => {
+      const name = relative(builtRoot, path);
+      const sourcePath = rootOverride ? path : join(projectRoot, 'test', name.replace(/\.js$/, '.ts'));
+      if (!existsSync(sourcePath)) return [];
+      const slow = name.endsWith('.slow.test.js');
+      const seconds = record[name] ?? (slow ? NEW_SLOW_SECONDS : NEW_QUICK_SECONDS);
+      return { name, path, source: readFileSync(sourcePath, 'utf8'), slow, seconds };
+    });
+}
+
+/** Stores the measured durations. Keeps those of other files, as long as the files exist. */
+export function recordSeconds(measured: ReadonlyMap<string, number>): void {
+  const before = readRecord();
+  const entries = findTestFiles().flatMap(({ name }) => {
+    const seconds = measured.get(name) ?? before[name];
+    return seconds === undefined ? [] : [[name, Math.ceil(seconds * 10) / 10]];
+  });
+  writeFileSync(RECORD, `${JSON.stringify(Object.fromEntries(entries), undefined, 2)}\n`);
+}
+
+export function totalSeconds(files: readonly TestFile[]): number {
+  return files.reduce((total, { seconds }) => total + seconds, 0);
+}
+
+/**
+ * Groups files into processes, longest first, so that no long one delays the end of the run. A slow file, or
+ * one with an `// alone: why` comment, gets its own process. The others share one with their neighbours by
+ * name, so the groups are the same on every machine.
+ */
+export function groupIntoProcesses(files: readonly TestFile[], jobs: number): TestFile[][] {
+  const isAlone = ({ slow, source }: TestFile): boolean => slow || /^\/\/ alone: /m.test(source);
+  const groups = files.filter(isAlone).map((file) => [file]);
+  const sharing = files.filter((file) => !isAlone(file));
+  // A small selection is still spread over the jobs.
+  const size = Math.min(FILES_PER_PROCESS, Math.ceil(sharing.length / jobs));
+  while (sharing.length > 0) groups.push(sharing.splice(0, size));
+  return groups.sort((a, b) => totalSeconds(b) - totalSeconds(a));
+}
