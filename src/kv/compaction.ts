@@ -18,7 +18,7 @@ export interface CompactionRules {
   readonly historyRevisions: number;
   /** Hours of history to keep. 0 selects retention by revision count. */
   readonly historyHours: number;
-  /** Maximum history size in bytes. Overrides the other rules. See history_bound.ts for the default. */
+  /** Maximum history size in bytes. Overrides the other rules. See leader_duties.ts for the default. */
   readonly historyBytes?: number | undefined;
 }
 

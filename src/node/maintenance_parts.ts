@@ -7,18 +7,17 @@ import { keepsAllHistory } from '../kv/compaction.ts';
 import { DirectoryLostError } from '../storage/disk/disk.ts';
 import { asCluster } from '../wire/commands/as_user.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
-import { ArchiveHold } from './background/archive_hold.ts';
 import { ClusterSpace, RECLAIMING_METRIC } from './background/cluster_space.ts';
 import { FollowerRetention, Housekeeping, type HousekeepingOptions } from './background/housekeeping.ts';
 import { LeaderDuties, type LeaderDutiesOptions } from './background/leader_duties.ts';
 import { MaintenanceDuties } from './background/maintenance_duties.ts';
-import { MemberStatuses } from './background/member_statuses.ts';
+import { MemberStatuses } from './background/member_tracking.ts';
 import { Repair, type RepairOptions } from './background/repair.ts';
 import type { Forwarding } from './calls/forwarding.ts';
 import { type MaintenanceOptions, MaintenanceService } from './calls/maintenance_service.ts';
 import type { Membership } from './calls/membership.ts';
-import { QuotaCounter } from './calls/quota_counter.ts';
-import { LogPages } from './calls/reads/log_pages.ts';
+import { QuotaCounter } from './calls/quota_service.ts';
+import { ArchiveHold, LogPages } from './calls/reads/log_pages.ts';
 import { AppliedStateBackup, backUpAppliedState } from './directory/applied_state_backup.ts';
 import { DiskReserve } from './directory/disk_reserve.ts';
 import type { NodeStorage } from './directory/node_storage.ts';
@@ -32,7 +31,7 @@ import { SUPPORTED_LEVEL } from './upgrade/features.ts';
 /** Required working space, as a multiple of the largest unit in which disk space is allocated and freed. */
 const WORKING_SPACE_FACTOR = 3;
 
-export interface MaintenanceParts {
+interface MaintenanceParts {
   readonly maintenance: MaintenanceService;
   readonly maintenanceDuties: MaintenanceDuties;
   readonly clusterSpace: ClusterSpace;
@@ -125,7 +124,7 @@ export function makeLeaderDuties(
   const { tickMs, electionTicks } = config.raft;
   return new LeaderDuties({
     ...{ ...wiring, engine, stateMachine, clock, storeClock },
-    leaseGraceMs: embedded === true ? 0 : electionTicks * tickMs,
+    graceMs: embedded === true ? 0 : electionTicks * tickMs,
     history: config.node,
     propose: (command) => readyLoop.propose(command, clock.monotonicMs() + config.node.requestTimeoutMs),
     warn: (message, error) => logger.warn(message, { error }),

@@ -5,8 +5,8 @@
 import { memberHealthMetrics, priorityMetrics } from '../service/member_metrics.ts';
 import { LeaderPlacement } from './background/leader_placement.ts';
 import { MemberReplacement } from './background/member_replacement.ts';
-import { MemberSilence } from './background/member_silence.ts';
-import type { MemberStatuses } from './background/member_statuses.ts';
+import type { MemberStatuses } from './background/member_tracking.ts';
+import { MemberSilence } from './background/member_tracking.ts';
 import type { Membership } from './calls/membership.ts';
 import type { NodeOptions } from './node_options.ts';
 import type { ReplicationParts } from './replication/replication_parts.ts';

@@ -24,7 +24,6 @@ import type { DiskReserve } from './directory/disk_reserve.ts';
 import { EpochRecord } from './directory/epoch_record.ts';
 import type { Identity } from './directory/identity.ts';
 import { type NodeStorage, openStorage } from './directory/node_storage.ts';
-import { asStorageError } from './directory/storage_error.ts';
 import {
   makeDiskReserve,
   makeFeatureGate,
@@ -35,15 +34,14 @@ import {
 } from './maintenance_parts.ts';
 import type { NodeOptions } from './node_options.ts';
 import type { NodeParts } from './node_parts.ts';
-import { PeerFrames } from './peer_frames.ts';
+import { ClockSync, PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
-import { ClockSync } from './replication/clock_sync.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
 import { PinnedRevisions } from './replication/pinned_revisions.ts';
 import { ReplicationParts } from './replication/replication_parts.ts';
 import { SingleNodeWriter } from './replication/single_node_writer.ts';
-import { STOPPING } from './stop_reason.ts';
+import { asStorageError, STOPPING } from './stop_reason.ts';
 import type { FeatureGate } from './upgrade/feature_gate.ts';
 
 const SWEEP_MS = 100;

@@ -1,4 +1,4 @@
-/** Dispatches incoming peer frames by type, and exchanges introductions (a node's address) with peers. */
+/** Dispatches incoming peer frames by type, and exchanges addresses and the store time with peers. */
 import type { Transport } from '../../transports/transport.ts';
 import { isPeerAddress } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
@@ -7,9 +7,12 @@ import type { Logger } from '../foundation/observability/logger.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { wasRemoved } from '../raft/configuration.ts';
+import type { NodeId, RaftCore } from '../raft/types.ts';
 import {
   decodeIntroduction,
+  decodeStoreTime,
   encodeIntroduction,
+  encodeStoreTime,
   FRAME_INTRODUCTION,
   FRAME_RAFT,
   FRAME_REQUEST,
@@ -18,10 +21,10 @@ import {
 } from '../wire/peer_codec.ts';
 import type { PeerRpc } from './peers/peer_rpc.ts';
 import type { Applier } from './replication/applier.ts';
-import type { ClockSync } from './replication/clock_sync.ts';
 import type { ReadyLoop } from './replication/ready_loop.ts';
+import type { StoreClock } from './replication/store_clock.ts';
 
-export interface PeerFramesOptions {
+interface PeerFramesOptions {
   readonly transport: Transport;
   readonly readyLoop: ReadyLoop;
   readonly applier: Applier;
@@ -89,5 +92,51 @@ export class PeerFrames {
 
   wasRemoved(peer: number): boolean {
     return wasRemoved(this.#options.applier.appliedConfiguration, peer);
+  }
+}
+
+/**
+ * Distributes the store time (store_clock.ts) between nodes. The leader broadcasts it several times a second.
+ * Any node that knows the time also sends it to a newly connected peer, which may have just started and could
+ * win an election before it hears from a leader.
+ */
+export class ClockSync {
+  readonly #raft: RaftCore;
+  readonly #transport: Transport;
+  readonly #clock: StoreClock;
+
+  constructor(raft: RaftCore, transport: Transport, clock: StoreClock) {
+    this.#raft = raft;
+    this.#transport = transport;
+    this.#clock = clock;
+  }
+
+  /**
+   * Sends the store time to all peers. Called several times a second, and right after winning an election, so
+   * that followers learn the leader's time before its first entry.
+   * REQUIRES: this node is the leader.
+   */
+  broadcast(): void {
+    const raft = this.#raft;
+    this.#clock.adjust();
+    const frame = encodeStoreTime({ term: raft.term, timeMs: this.#clock.nowMs() });
+    for (const { id } of raft.status().configuration.members)
+      if (id !== raft.id) this.#transport.send(id, [frame]);
+  }
+
+  /** Sends the store time, if known, to a newly connected peer. */
+  sendTo(to: NodeId): void {
+    if (!this.#clock.known) return;
+    const term = this.#raft.role === 'leader' ? this.#raft.term : 0;
+    this.#transport.send(to, [encodeStoreTime({ term, timeMs: this.#clock.estimateMs() })]);
+  }
+
+  /** @throws KvError PROTOCOL */
+  onTimeFrame(from: NodeId, payload: Uint8Array): void {
+    const { term, timeMs } = decodeStoreTime(payload);
+    const raft = this.#raft;
+    if (raft.role === 'leader') return;
+    if (term === 0) this.#clock.hint(timeMs);
+    else if (term === raft.term && from === raft.leader) this.#clock.onLeaderTime(timeMs, term);
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The errors that callers receive when a node stops or fails.
+ * The errors that callers receive when a node stops or fails, or its disk does.
  *
  * Invariant: an error is retryable only if a retry can succeed without intervention. A supervisor restarts a
  * server, and other members serve in the meantime. An embedded store stays failed until the application
@@ -52,4 +52,18 @@ export function withFileDetails(failure: KvError): KvError {
       : '';
   const { code, message, maybeApplied } = failure;
   return new KvError(code, message + hint, { maybeApplied, details, cause: failure.cause });
+}
+
+/** Converts a DiskError to a KvError. Returns other errors unchanged. */
+export function asStorageError(error: unknown): unknown {
+  if (!(error instanceof DiskError)) return error;
+  const options = { cause: error, details: { file: error.path, diskError: error.code } };
+  switch (error.code) {
+    case 'LOCKED':
+      return new KvError('LOCKED', error.message, options);
+    case 'NO_SPACE':
+      return new KvError('NO_SPACE', error.message, options);
+    default:
+      return new KvError('STORAGE_FAILED', error.message, options);
+  }
 }

@@ -159,7 +159,7 @@ export const CALLS = {
     optionsAt: 0,
     tcp: { opcode: OPCODE.AUTH_STATUS, read: readAuthStatus },
   },
-  // Some changes also require the root role (node/calls/auth/escalation.ts).
+  // Some changes also require the root role (node/calls/auth/auth_gate.ts).
   'auth.change': {
     needs: 'users',
     optionsAt: 1,

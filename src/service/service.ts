@@ -314,7 +314,7 @@ export interface Service {
   snapshot(options?: CallOptions): Promise<SnapshotStream>;
   /**
    * Returns a page of applied log entries for continuous backup, waiting if there are no new ones. The node
-   * retains unarchived entries for a while (node/background/archive_hold.ts).
+   * retains unarchived entries for a while (node/calls/reads/log_pages.ts).
    */
   archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage>;
   /** Lists the active alarms. The read is linearizable. */

@@ -15,7 +15,7 @@ import type {
   WriteId,
 } from '../../src/kv/model/command.ts';
 import { RangeCollector, scansReverse } from '../../src/kv/ranges/range_collector.ts';
-import { readRangePage } from '../../src/node/calls/reads/range_page.ts';
+import { readRangePage } from '../../src/node/calls/reads/range_reads.ts';
 import type {
   CallOptions,
   LeaseService,

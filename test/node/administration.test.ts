@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { AuthTable } from '../../src/kv/auth/auth.ts';
 import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
-import { refuseEscalation } from '../../src/node/calls/auth/escalation.ts';
+import { refuseEscalation } from '../../src/node/calls/auth/auth_gate.ts';
 import { CALLS } from '../../src/service/calls.ts';
 import { withMiddleware } from '../../src/service/pipeline.ts';
 import { ACTIONS, actionGrant, actionKey, actionOf, parseAction } from '../../src/wire/commands/actions.ts';

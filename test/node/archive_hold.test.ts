@@ -1,6 +1,6 @@
 /** Tests how long a node retains its log for continuous backups. */
 import * as assert from 'uvu/assert';
-import { ArchiveHold, HOLD_MS } from '../../src/node/background/archive_hold.ts';
+import { ArchiveHold, HOLD_MS } from '../../src/node/calls/reads/log_pages.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 

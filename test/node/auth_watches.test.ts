@@ -5,7 +5,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { AuthGate } from '../../src/node/calls/auth/auth_gate.ts';
-import { AuthWatches } from '../../src/node/calls/auth/auth_watches.ts';
+import { AuthWatches } from '../../src/node/calls/reads/watches.ts';
 import { test } from '../suite.ts';
 
 /**

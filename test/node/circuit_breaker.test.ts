@@ -2,8 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
-import { CircuitBreaker } from '../../src/node/peers/circuit_breaker.ts';
-import { PeerRpc } from '../../src/node/peers/peer_rpc.ts';
+import { CircuitBreaker, PeerRpc } from '../../src/node/peers/peer_rpc.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { decodeRequest, encodeResponse, PEER_WRITE } from '../../src/wire/peer_codec.ts';
 import type { Transport } from '../../transports/transport.ts';

@@ -1,7 +1,7 @@
 /** Tests when a leader blocks writes for lack of disk space, and which node it transfers leadership to. */
 import * as assert from 'uvu/assert';
 import { ClusterSpace, type ClusterSpaceOptions } from '../../src/node/background/cluster_space.ts';
-import { MemberStatuses } from '../../src/node/background/member_statuses.ts';
+import { MemberStatuses } from '../../src/node/background/member_tracking.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 

@@ -1,7 +1,7 @@
 /** Tests the history size limit, which depends on the settings, the live data size and the free space. */
 import * as assert from 'uvu/assert';
 import { type CompactableStore, type CompactionRules, compactTarget } from '../../src/kv/compaction.ts';
-import { oldestRevisionWithinLimit } from '../../src/node/background/history_bound.ts';
+import { oldestRevisionWithinLimit } from '../../src/node/background/leader_duties.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
 import { HistorySizeEstimator } from '../../src/storage/engine/history_size_estimator.ts';
 import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { compareKeys, type ScanRequest } from '../../src/foundation/record.ts';
 import { expiryRowKey } from '../../src/kv/expiry.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
-import { KeyExpiry, type KeyExpiryOptions } from '../../src/node/background/key_expiry.ts';
+import { KeyExpiry, type KeyExpiryOptions } from '../../src/node/background/expiry.ts';
 
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { test } from '../suite.ts';

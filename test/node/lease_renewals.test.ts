@@ -1,7 +1,7 @@
 /** Tests that lease keep-alives are batched into few commands. */
 
 import * as assert from 'uvu/assert';
-import { LeaseRenewals } from '../../src/node/calls/lease_renewals.ts';
+import { LeaseRenewals } from '../../src/node/calls/lease_service.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

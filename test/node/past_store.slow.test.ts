@@ -4,10 +4,9 @@
  */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { scanPrefix } from '../../src/node/offline/past_entries.ts';
-import { openAtPointInTime } from '../../src/node/offline/past_store.ts';
-import type { ReplayTarget } from '../../src/node/offline/replay.ts';
-import { restoreToPointInTime } from '../../src/node/offline/restore_past.ts';
+import type { ReplayTarget } from '../../src/node/offline/past_store.ts';
+import { openAtPointInTime, scanPrefix } from '../../src/node/offline/past_store.ts';
+import { restoreToPointInTime } from '../../src/node/offline/restore.ts';
 import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { salvageEntries } from '../../src/storage/log/salvage.ts';

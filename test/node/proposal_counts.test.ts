@@ -3,8 +3,7 @@ import * as assert from 'uvu/assert';
 import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { Proposals } from '../../src/node/replication/proposals.ts';
-import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
+import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
 

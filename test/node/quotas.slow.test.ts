@@ -6,7 +6,7 @@
 import * as assert from 'uvu/assert';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
-import { QuotaCounter } from '../../src/node/calls/quota_counter.ts';
+import { QuotaCounter } from '../../src/node/calls/quota_service.ts';
 import type { QuotaUsage } from '../../src/wire/messages/maintenance_messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

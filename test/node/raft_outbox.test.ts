@@ -1,6 +1,6 @@
 /** When the leader delays a commit notice, and what releases it. */
 import * as assert from 'uvu/assert';
-import { RaftOutbox } from '../../src/node/replication/raft_outbox.ts';
+import { RaftOutbox } from '../../src/node/replication/ready_loop.ts';
 import { ENTRY_COMMAND, type Entry, type Message } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
 import { TestTime } from '../test_time.ts';

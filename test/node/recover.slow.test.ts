@@ -3,8 +3,8 @@
  */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { createLogAt } from '../../src/node/offline/begin_log.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import { createLogAt } from '../../src/node/offline/new_directory.ts';
 import { type RecoverResult, recoverDirectory } from '../../src/node/offline/recover.ts';
 import { compareSurvivors, inspectSurvivor, type Survivor } from '../../src/node/offline/survivor.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';

@@ -5,7 +5,7 @@ import { offlineConfig } from '../../src/cli/recovery/offline_config.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Command } from '../../src/kv/model/command.ts';
 import { type OfflineConfig, OfflineStore } from '../../src/node/offline/offline_store.ts';
-import { scanPrefix } from '../../src/node/offline/past_entries.ts';
+import { scanPrefix } from '../../src/node/offline/past_store.ts';
 import { ENTRY_COMMAND } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

@@ -5,7 +5,7 @@ import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { DEFAULT_BUMP_REVISION } from '../../src/node/offline/raised_revision.ts';
 import type { NewDirectoryOptions } from '../../src/node/offline/restore.ts';
-import { type PointInTimeRestoreResult, restoreToPointInTime } from '../../src/node/offline/restore_past.ts';
+import { type PointInTimeRestoreResult, restoreToPointInTime } from '../../src/node/offline/restore.ts';
 import type { Member } from '../../src/raft/types.ts';
 import { SIM_EPOCH_MS } from '../../src/sim/core/sim_process.ts';
 import { Client } from './client.ts';

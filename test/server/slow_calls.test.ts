@@ -1,7 +1,7 @@
 /** Tests that the slow-call log reports the time per stage and the caller. */
 import * as assert from 'uvu/assert';
 import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
-import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
+import { SlowWrites } from '../../src/node/replication/proposals.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { withMiddleware } from '../../src/service/pipeline.ts';
 import type { CallOptions } from '../../src/service/service.ts';

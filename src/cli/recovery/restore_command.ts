@@ -5,7 +5,7 @@
 import { resolve } from 'node:path';
 import { type Command, Option } from 'commander';
 import { KvError } from '../../foundation/errors.ts';
-import type { ReplayTarget } from '../../node/offline/replay.ts';
+import type { ReplayTarget } from '../../node/offline/past_store.ts';
 import type { NewDirectoryOptions } from '../../node/offline/restore.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { parseMembers } from '../serve.ts';
@@ -120,7 +120,7 @@ function checkOptions(
 }
 
 async function restoreFromArchive(flags: RestoreFlags, moment: ReplayTarget, isJson: boolean): Promise<void> {
-  const { restoreToPointInTime } = await import('../../node/offline/restore_past.ts');
+  const { restoreToPointInTime } = await import('../../node/offline/restore.ts');
   const options = await directoryOptions(flags);
   const { result: restored, ...source } = await withRestoreSource(flags, moment, isJson, (past) =>
     restoreToPointInTime(options, past),

@@ -9,7 +9,7 @@ import type { ChangeKind, PastEntry, RestoreMode } from '../../backup/prefix_cha
 import type { PrefixDifference } from '../../backup/restore_prefix.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import type { ParentHistory } from '../../node/directory/lineage_record.ts';
-import type { ReplayTarget } from '../../node/offline/replay.ts';
+import type { ReplayTarget } from '../../node/offline/past_store.ts';
 import { sharesPast } from '../../wire/messages/lineage.ts';
 import { type GlobalOptions, withAdmin, withStore } from '../endpoints.ts';
 import { assertWithinHistory, storeClockOffsetMs } from '../store_time.ts';
@@ -86,9 +86,8 @@ async function openPastKeys(
     const { revision, timeMs: atTimeMs } = moment;
     return { read: () => store.scan({ prefix, revision, atTimeMs }), close: async () => undefined };
   }
-  const [{ openAtPointInTime }, { scanPrefix }, { NodeDisk }, { realPorts }] = await Promise.all([
+  const [{ openAtPointInTime, scanPrefix }, { NodeDisk }, { realPorts }] = await Promise.all([
     import('../../node/offline/past_store.ts'),
-    import('../../node/offline/past_entries.ts'),
     import('../../storage/disk/node_disk.ts'),
     import('../../real_ports.ts'),
   ]);

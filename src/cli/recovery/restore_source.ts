@@ -1,7 +1,6 @@
 /** Opens a restore point in a `kvorum backup start` archive as input for the restore commands. */
 import type { ArchivedPastResult } from '../../backup/archived_past.ts';
-import type { PointInTimeSource } from '../../node/offline/past_store.ts';
-import type { ReplayProgress, ReplayTarget } from '../../node/offline/replay.ts';
+import type { PointInTimeSource, ReplayProgress, ReplayTarget } from '../../node/offline/past_store.ts';
 import { openArchive } from '../backup/target_flags.ts';
 import { note } from '../terminal/output.ts';
 import { progressReporter } from '../terminal/progress_notes.ts';

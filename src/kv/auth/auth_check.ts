@@ -6,7 +6,7 @@
  * - Attaching a key to a lease or revoking a lease needs write permission on all its keys, because ending the
  *   lease deletes them.
  * - Commands on users, roles or the whole store need the root role. A command authorized by an admin action
- *   is applied as an internal command instead (node/calls/auth/administration.ts).
+ *   is applied as an internal command instead (node/calls/auth/auth_gate.ts).
  *
  * Invariants:
  * - Any command that is not explicitly allowed needs the root role.

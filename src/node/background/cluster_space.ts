@@ -14,7 +14,7 @@ import type { Clock } from '../../foundation/ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
-import type { MemberStatuses } from './member_statuses.ts';
+import type { MemberStatuses } from './member_tracking.ts';
 
 /** An older result comes from an earlier leadership term and is ignored. */
 const RESULT_TTL_MS = 1_000;

@@ -24,7 +24,7 @@ const MAX_FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
 const RECLAIMED_MEMTABLES = 2;
 
 /** The subset of the log interface that housekeeping uses. */
-export interface TruncatableLog {
+interface TruncatableLog {
   firstIndex(): number;
   sizeBytes(): number;
   cut(index: number): Promise<void> | undefined | void;

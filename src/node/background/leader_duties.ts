@@ -1,6 +1,5 @@
 /**
- * The leader's background tasks: key expiry (key_expiry.ts), lease expiry (lease_expiry.ts) and history
- * compaction.
+ * The leader's background tasks: key and lease expiry (expiry.ts), and history compaction.
  *
  * All of them go through the log, so every node acts at the same index. Apply rechecks expiry against the
  * entry's timestamp, so a key rewritten meanwhile survives.
@@ -11,35 +10,21 @@
  *   been full for `PIN_GRACE_MS`. Readers must not block recovery from a full disk.
  */
 
-import type { Clock } from '../../foundation/ports.ts';
-import { type CompactionRules, compactTarget, keepsAllHistory } from '../../kv/compaction.ts';
-import type { CommandResult } from '../../kv/model/command.ts';
-import type { StateMachine } from '../../kv/state_machine.ts';
+import {
+  type CompactableStore,
+  type CompactionRules,
+  compactTarget,
+  keepsAllHistory,
+  recentRevision,
+} from '../../kv/compaction.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
-import type { StoreClock } from '../replication/store_clock.ts';
-import { oldestRevisionWithinLimit } from './history_bound.ts';
-import { KeyExpiry } from './key_expiry.ts';
-import { LeaseExpiry } from './lease_expiry.ts';
+import { KeyExpiry, LeaseExpiry, type LeaseExpiryOptions } from './expiry.ts';
 
 const PIN_GRACE_MS = 5_000;
 
-export interface LeaderDutiesOptions {
-  readonly engine: Engine;
-  readonly stateMachine: StateMachine;
-  readonly clock: Clock;
-  readonly storeClock: StoreClock;
-  /**
-   * How long a new leader delays lease expiry, so that clients can reconnect and renew. An embedded store has
-   * no remote clients to wait for.
-   */
-  readonly leaseGraceMs: number;
-  /**
-   * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
-   * keys.
-   */
-  readonly isSingleNode: () => boolean;
+export interface LeaderDutiesOptions extends LeaseExpiryOptions {
   readonly history: CompactionRules;
   /** Whether the disk is full. History is then dropped to keep the store writable. */
   readonly isLowOnSpace: () => boolean;
@@ -47,8 +32,6 @@ export interface LeaderDutiesOptions {
   readonly spareBytes?: () => number;
   /** Returns the lowest revision pinned by a reader, or Infinity if there is none. */
   readonly lowestPin: () => number;
-  readonly propose: (command: Uint8Array) => Promise<CommandResult>;
-  readonly warn: (message: string, error: unknown) => void;
 }
 
 export class LeaderDuties {
@@ -60,10 +43,10 @@ export class LeaderDuties {
   constructor(options: LeaderDutiesOptions) {
     this.#options = options;
     this.#keys = new KeyExpiry(options);
-    this.#leases = new LeaseExpiry({ ...options, graceMs: options.leaseGraceMs });
+    this.#leases = new LeaseExpiry(options);
   }
 
-  /** Starts a poll if one is due. Called several times a second on the leader. */
+  /** Called several times a second on the leader. */
   run(term: number): void {
     // The CORRUPT alarm would reject all of these commands.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
@@ -129,4 +112,54 @@ export class LeaderDuties {
       oldestRevisionWithinLimit(engine, stateMachine, history, nowMs, spareBytes),
     );
   }
+}
+
+const DEFAULT_BYTES = 128 * 1024 * 1024;
+const RECENT_BYTES = 1024 * 1024 * 1024;
+const DELETE_GRACE_MS = 3_600_000;
+/** History may use at most the free space divided by this. */
+const FREE_SPACE_DIVISOR = 3;
+
+/**
+ * Computes the size limit for revision history.
+ *
+ * The limit is `node.historyBytes` if set. Otherwise it is the larger of the live data size and
+ * `DEFAULT_BYTES`, so an emptied store releases its space, and recent history may take `RECENT_BYTES`. Either
+ * limit is capped at a fraction of the free space, so history shrinks before the disk fills.
+ *
+ * Invariant: while the disk has ample space, data deleted within `DELETE_GRACE_MS` counts against no limit
+ * but `node.historyBytes`. A delete takes no new space, and must not compact the history that undoes it.
+ *
+ * Returns the oldest revision that fits within the history size limit, or 0 if all revisions fit.
+ * @param spareBytes bytes that can be written before disk space is low
+ */
+export function oldestRevisionWithinLimit(
+  engine: Engine,
+  store: CompactableStore,
+  rules: CompactionRules,
+  nowMs: number,
+  spareBytes: number,
+): number {
+  const { history } = engine;
+  const keptBytes = history.keptBytes;
+  const diskShareBytes = spareBytes / FREE_SPACE_DIVISOR;
+  // Fast path: most stores are far below every limit.
+  if (keptBytes <= Math.min(rules.historyBytes ?? DEFAULT_BYTES, diskShareBytes)) return 0;
+  const deletedBytes = engine.spaceGate.hasAmpleSpace
+    ? history.shrunkBytesSince(store.revisionAt(nowMs - DELETE_GRACE_MS) ?? 0)
+    : 0;
+  if (rules.historyBytes !== undefined)
+    return history.compactRevisionFor(Math.min(rules.historyBytes, diskShareBytes + deletedBytes));
+  const oldestWithin = (bytes: number): number =>
+    history.compactRevisionFor(Math.min(bytes, diskShareBytes) + deletedBytes);
+  const limitBytes = Math.max(DEFAULT_BYTES, liveBytes(engine, keptBytes));
+  return Math.max(
+    Math.min(oldestWithin(limitBytes), recentRevision(store, nowMs)),
+    oldestWithin(Math.max(limitBytes, RECENT_BYTES)),
+  );
+}
+
+function liveBytes(engine: Engine, historyBytes: number): number {
+  const { tree, memtableBytes } = engine.stats();
+  return Math.max(0, tree.sizeBytes + memtableBytes - historyBytes);
 }

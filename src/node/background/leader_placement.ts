@@ -11,9 +11,8 @@ import type { Clock } from '../../foundation/ports.ts';
 import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
 import { priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
-import { isCaughtUp } from './caught_up.ts';
-import type { MemberSilence } from './member_silence.ts';
-import type { MemberStatuses } from './member_statuses.ts';
+import type { MemberSilence, MemberStatuses } from './member_tracking.ts';
+import { isCaughtUp } from './member_tracking.ts';
 
 const MIN_TENURE_MS = 30_000;
 const MAX_WAIT_MS = 16 * MIN_TENURE_MS;

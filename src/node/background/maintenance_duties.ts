@@ -1,6 +1,6 @@
 /**
  * The leader's maintenance tasks: raising and clearing the NOSPACE alarm, periodic hash comparison between
- * nodes, quota counting (quota_counter.ts) and member management.
+ * nodes, quota counting (quota_service.ts) and member management.
  *
  * NOSPACE is active while no majority of voters has free space (cluster_space.ts). A single full node reports
  * that only in its health status, because the others can continue without it.
@@ -16,7 +16,7 @@ import type { StateMachine } from '../../kv/state_machine.ts';
 import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
 import type { ClusterSpace } from './cluster_space.ts';
 
-export interface MaintenanceDutiesOptions {
+interface MaintenanceDutiesOptions {
   readonly nodeId: number;
   readonly stateMachine: StateMachine;
   readonly clock: Clock;

@@ -21,9 +21,8 @@ import type { Clock } from '../../foundation/ports.ts';
 import type { MembershipConfig } from '../../foundation/settings/config.ts';
 import type { Member, NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
 import type { MemberHealth } from '../../service/member_metrics.ts';
-import { isCaughtUp } from './caught_up.ts';
-import type { MemberSilence } from './member_silence.ts';
-import type { MemberStatuses } from './member_statuses.ts';
+import type { MemberSilence, MemberStatuses } from './member_tracking.ts';
+import { isCaughtUp } from './member_tracking.ts';
 
 /** A member must be silent for longer than this to count as unresponsive. */
 const UNRESPONSIVE_AFTER_MS = 3_000;
@@ -43,7 +42,7 @@ export interface MemberReplaced {
   readonly error: KvError | undefined;
 }
 
-export interface MemberReplacementOptions {
+interface MemberReplacementOptions {
   readonly raft: RaftCore;
   readonly clock: Clock;
   readonly config: Pick<MembershipConfig, 'replaceAfterMs' | 'newLeaderWaitMs'>;

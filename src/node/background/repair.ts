@@ -25,8 +25,8 @@ import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotFile, SnapshotKey, SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { encodeJson, PEER_SNAPSHOT, PEER_SNAPSHOT_READ, type PeerOperation } from '../../wire/peer_codec.ts';
 import type { NodeState } from '../node_state.ts';
-import { parsePeerJson } from '../peers/peer_json.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Applier } from '../replication/applier.ts';
 import type { Snapshots } from '../replication/snapshots.ts';
 
@@ -101,8 +101,8 @@ export class Repair {
   }
 
   /**
-   * Blocks reads because all applied data is lost (damaged_tree.ts). Call `reportCorruption` once peers are
-   * reachable to start the repair.
+   * Blocks reads because all applied data is lost (damaged_storage.ts). Call `reportCorruption` once peers
+   * are reachable to start the repair.
    */
   markDataLost(): void {
     if (this.#blocked === undefined) this.#block();

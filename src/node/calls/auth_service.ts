@@ -24,11 +24,10 @@ import type { ClientCommandLimits } from '../../wire/commands/command_codec.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/messages.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
-import { ClaimedRoles } from './auth/claimed_roles.ts';
-import { JwtIdentities } from './auth/jwt_identities.ts';
+import { ClaimedRoles, JwtIdentities } from './auth/jwt_identities.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 
-export interface AuthServiceOptions {
+interface AuthServiceOptions {
   readonly gate: AuthGate;
   readonly features: Pick<FeatureGate, 'require'>;
   readonly passwords: Passwords;

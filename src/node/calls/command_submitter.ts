@@ -27,7 +27,7 @@ import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { Waiters } from '../waiters.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
-import { authorizeWrite } from './auth/auth_writes.ts';
+import { authorizeWrite } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 
 /** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */

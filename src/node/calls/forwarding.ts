@@ -6,13 +6,14 @@
  * session can retry it safely.
  */
 import * as z from 'zod';
-import { KvError } from '../../foundation/errors.ts';
-import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
+import { KvError, outcomeCode } from '../../foundation/errors.ts';
+import type { TraceContext, Tracer } from '../../foundation/observability/tracing/tracer.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
+import { traceStages } from '../../service/trace_stages.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';
 import { readLeaseIds, writeLeaseIds } from '../../wire/commands/lease_codec.ts';
@@ -41,8 +42,8 @@ import {
   PEER_WRITE,
   type PeerOperation,
 } from '../../wire/peer_codec.ts';
-import { parsePeerJson } from '../peers/peer_json.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Waiters } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
@@ -117,7 +118,7 @@ const statusSchema = z.object({
   metrics: z.record(z.string(), z.number()).default({}),
 });
 
-export interface ForwardingOptions {
+interface ForwardingOptions {
   readonly rpc: PeerRpc;
   readonly raft: RaftCore;
   readonly waiters: Waiters;
@@ -127,7 +128,7 @@ export interface ForwardingOptions {
 }
 
 /** The local service that handles calls forwarded by peers. */
-export interface ForwardTarget extends Service {
+interface ForwardTarget extends Service {
   writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
   /** True if this node has a tracer, so peers may include trace context in forwarded writes. */
   readonly traces: boolean;
@@ -364,4 +365,41 @@ function withTrace(command: Uint8Array, trace: TraceContext): Uint8Array {
   const body = new ByteWriter(command.length + 128);
   writeTrace(body, trace);
   return body.raw(command).finish();
+}
+
+interface TracingNode {
+  readonly tracer: Tracer | undefined;
+  readonly clock: Clock;
+  readonly nodeId: number;
+}
+
+/** Traces a forwarded write in a local span, as a child of the forwarding node's span. */
+export async function tracedWrite(
+  { tracer, clock, nodeId }: TracingNode,
+  trace: TraceContext,
+  timeoutMs: number,
+  write: (options: CallOptions) => Promise<CommandResult>,
+): Promise<CommandResult> {
+  const startMs = clock.monotonicMs();
+  const node = { 'db.system.name': 'kvorum', 'kvorum.node.id': nodeId };
+  const span = tracer?.start('kvorum/forwardedWrite', {
+    ...{ kind: 'server', parent: trace, startMs },
+    attributes: { ...node, 'rpc.system.name': 'kvorum', 'rpc.method': 'kvorum/forwardedWrite' },
+  });
+  const options: CallOptions = { timeoutMs, request: { trace, span } };
+  const end = (error: unknown, result: unknown): void => {
+    if (tracer === undefined || span === undefined) return;
+    const endMs = clock.monotonicMs();
+    if (options.stages !== undefined) traceStages(tracer, span, options.stages, endMs, node);
+    const code = outcomeCode(error, result);
+    span.end(code === 'OK' ? undefined : code, endMs);
+  };
+  try {
+    const result = await write(options);
+    end(undefined, result);
+    return result;
+  } catch (error) {
+    end(error, undefined);
+    throw error;
+  }
 }

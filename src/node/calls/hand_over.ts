@@ -4,7 +4,7 @@ import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Waiters } from '../waiters.ts';
 import type { Membership } from './membership.ts';
 
-export interface HandOverOptions {
+interface HandOverOptions {
   readonly membership: Membership;
   readonly waiters: Waiters;
   readonly deadlineMs: number;

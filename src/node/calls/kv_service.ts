@@ -60,28 +60,26 @@ import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { Waiters } from '../waiters.ts';
-import { AuthGate } from './auth/auth_gate.ts';
-import { AuthWatches } from './auth/auth_watches.ts';
-import { checkWithBarrierRetry } from './auth/auth_writes.ts';
+import { AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { NodeAuthService } from './auth_service.ts';
 import { CommandSubmitter, type CommandSubmitterOptions } from './command_submitter.ts';
-import { tracedWrite } from './forwarded_write.ts';
 import type { Forwarding } from './forwarding.ts';
+import { tracedWrite } from './forwarding.ts';
 import { NodeLeaseService } from './lease_service.ts';
 import type { MaintenanceService } from './maintenance_service.ts';
 import type { Membership } from './membership.ts';
-import { MembershipCalls } from './membership_calls.ts';
+import { MembershipCalls } from './membership.ts';
 import { NodeQuotaService } from './quota_service.ts';
 import { KeyReads } from './reads/key_reads.ts';
-import { readRangePage } from './reads/range_page.ts';
-import { RangeReads } from './reads/range_reads.ts';
+import { RangeReads, readRangePage } from './reads/range_reads.ts';
 import type { Watches } from './reads/watches.ts';
+import { AuthWatches } from './reads/watches.ts';
 
 /** A normal election ends within this many election timeouts: two rounds of the longest randomized wait. */
 const ELECTION_TIMEOUTS = 4;
 const MIN_ELECTION_MS = 3_000;
 
-export interface KvServiceOptions {
+interface KvServiceOptions {
   readonly config: Config;
   readonly raft: RaftCore;
   readonly readyLoop: ReadyLoop;

@@ -26,21 +26,20 @@ import type {
   MemberHash,
 } from '../../wire/messages/maintenance_messages.ts';
 import { encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
-import type { ArchiveHold } from '../background/archive_hold.ts';
 import { decodeNodeState } from '../node_state.ts';
-import { parsePeerJson } from '../peers/peer_json.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Applier } from '../replication/applier.ts';
 import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 import type { Snapshots } from '../replication/snapshots.ts';
 import type { Waiters } from '../waiters.ts';
 import { hashRange } from './reads/key_hash.ts';
-import type { LogPages } from './reads/log_pages.ts';
+import type { ArchiveHold, LogPages } from './reads/log_pages.ts';
 
 const MAX_HASHES = 4;
 const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 /** Long, because hashing reads the whole store. */
-export const HASH_TIMEOUT_MS = 120_000;
+const HASH_TIMEOUT_MS = 120_000;
 
 const uintSchema = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
 const requestSchema = z.object({ revision: uintSchema, compactRevision: uintSchema });

@@ -1,22 +1,26 @@
 /**
- * The node's quota service: sets, removes and lists quotas.
+ * The node's quota service: sets, removes and lists quotas, and counts the usage of a new one.
  *
  * Invariants:
  * - Every call requires the `quotas` action.
  * - A listing sees everything that was committed before the call.
  */
-
 import { KvError } from '../../foundation/errors.ts';
-import type { QuotaLimits } from '../../kv/model/command.ts';
-import type { QuotaState } from '../../kv/quotas.ts';
+import type { Timers } from '../../foundation/ports.ts';
+import { keyAfter } from '../../foundation/record.ts';
+import type { CommandResult, QuotaLimits } from '../../kv/model/command.ts';
+import { prefixEnd } from '../../kv/model/keyspace.ts';
+import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { CallOptions, QuotaService } from '../../service/service.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { QuotasResponse } from '../../wire/messages/maintenance_messages.ts';
+import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 
-export interface QuotaServiceOptions {
+interface QuotaServiceOptions {
   readonly stateMachine: StateMachine;
   readonly gate: AuthGate;
   /** Read barrier: resolves when this node has applied everything committed before the call. */
@@ -65,5 +69,95 @@ export class NodeQuotaService implements QuotaService {
     const result = await this.#options.submitter.submit(command, options);
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     return result.revision;
+  }
+}
+
+const PAGE_RECORDS = 1_000;
+const PAGE_BYTES = 1024 * 1024;
+
+interface QuotaCounterOptions {
+  readonly engine: Engine;
+  readonly stateMachine: StateMachine;
+  readonly pinnedRevisions: PinnedRevisions;
+  readonly timers: Timers;
+  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
+  readonly pendingInstall: () => Promise<void> | undefined;
+  /** Whether this node is leader and accepting calls. */
+  readonly isLeader: () => boolean;
+  readonly propose: (command: Uint8Array) => Promise<CommandResult>;
+  readonly warn: (message: string, facts: Record<string, unknown>) => void;
+}
+
+/**
+ * Counts the initial usage of new quotas on the leader and proposes the result.
+ *
+ * The scan runs at the revision at which the quota was set, and yields between pages. If compaction overtakes
+ * it, it is abandoned and apply selects a newer revision. A new leader restarts unfinished counts. Duplicate
+ * proposals are applied only once.
+ *
+ * Invariants:
+ * - At most one count runs at a time.
+ * - It reads a single revision, which is pinned against automatic compaction.
+ */
+export class QuotaCounter {
+  readonly #options: QuotaCounterOptions;
+  #counting = false;
+
+  constructor(options: QuotaCounterOptions) {
+    this.#options = options;
+  }
+
+  /** Starts a poll if one is due. Called several times a second on the leader. */
+  run(): void {
+    const { quotas } = this.#options.stateMachine;
+    if (this.#counting || !quotas.active) return;
+    const quota = quotas.list.find(({ countingFrom }) => countingFrom !== 0);
+    if (quota === undefined) return;
+    this.#counting = true;
+    this.#count(quota.prefix, quota.countingFrom)
+      .catch((error: unknown) =>
+        this.#options.warn('what a quota holds could not be counted; trying again', { error }),
+      )
+      .finally(() => {
+        this.#counting = false;
+      });
+  }
+
+  async #count(prefix: Uint8Array, revision: number): Promise<void> {
+    const { engine, stateMachine, pinnedRevisions, timers, pendingInstall, isLeader, propose } =
+      this.#options;
+    const end = prefixEnd(prefix);
+    let start = prefix;
+    let bytes = 0;
+    let keys = 0;
+    for (;;) {
+      for (let wait = pendingInstall(); wait !== undefined; wait = pendingInstall()) await wait;
+      if (!isLeader()) return;
+      pinnedRevisions.touch(revision);
+      const page = await engine.scan({
+        start,
+        end,
+        revision,
+        reverse: false,
+        limit: PAGE_RECORDS,
+        maxBytes: PAGE_BYTES,
+        keysOnly: false,
+      });
+      for (const { key, value } of page.records) bytes += quotaBytes(key, value);
+      keys += page.records.length;
+      // Abort if the quota was recreated or removed, or if compaction may have dropped scanned data.
+      if (!this.#isCountPending(prefix, revision) || stateMachine.compactRevision > revision) return;
+      const last = page.records.at(-1);
+      if (!page.more || last === undefined) break;
+      start = keyAfter(last.key);
+      await new Promise<void>((resolve) => timers.afterIo(resolve));
+    }
+    if (isLeader()) await propose(encodeCommand({ type: 'quotaCounted', prefix, revision, bytes, keys }));
+  }
+
+  #isCountPending(prefix: Uint8Array, revision: number): boolean {
+    const matches = (quota: QuotaState): boolean =>
+      quota.prefix === prefix && quota.countingFrom === revision;
+    return this.#options.stateMachine.quotas.list.some(matches);
   }
 }

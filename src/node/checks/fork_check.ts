@@ -16,8 +16,8 @@ import { lineageSchema } from '../../wire/lineage_schema.ts';
 import { findFork } from '../../wire/messages/lineage.ts';
 import { encodeJson } from '../../wire/peer_codec.ts';
 import type { LineageRecord } from '../directory/lineage_record.ts';
-import { parsePeerJson } from '../peers/peer_json.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { parsePeerJson } from '../peers/peer_rpc.ts';
 import { askPeer } from '../peers/status_queries.ts';
 import type { Applier } from '../replication/applier.ts';
 
@@ -33,7 +33,7 @@ type Claim = z.infer<typeof claimSchema>;
 const replacement = (id: NodeId): string =>
   `To replace the member, remove it on a node that runs ("kvorum member remove ${id}"), then start it with an empty data directory and --join HOST:PORT`;
 
-export interface ForkCheckOptions {
+interface ForkCheckOptions {
   readonly record: LineageRecord;
   readonly raft: RaftCore;
   readonly applier: Applier;

@@ -30,8 +30,8 @@ import {
   PEER_STATUS,
 } from '../../wire/peer_codec.ts';
 import { type Epoch, type EpochRecord, epochSchema } from '../directory/epoch_record.ts';
-import { asStorageError } from '../directory/storage_error.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { asStorageError } from '../stop_reason.ts';
 
 const ROUND_MS = 1_000;
 /**
@@ -68,7 +68,7 @@ const epochResponseSchema = z.object({
 type EpochResponse = NonNullable<z.infer<typeof epochResponseSchema>['epoch']>;
 type DurablePosition = NonNullable<EpochResponse['held']>;
 
-export interface StartCheckOptions {
+interface StartCheckOptions {
   readonly record: EpochRecord;
   readonly raft: RaftCore;
   readonly rpc: PeerRpc;

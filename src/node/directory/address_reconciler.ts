@@ -28,7 +28,7 @@ const LEADER_WAIT_MS = 10_000;
 const UPDATE_TIMEOUT_MS = 10_000;
 const RETRY_MS = 1_000;
 
-export interface AddressReconcilerOptions {
+interface AddressReconcilerOptions {
   readonly node: KvorumNode;
   /** The configured addresses. With a wildcard host, only the port is meaningful. */
   readonly addresses: MemberAddRequest;

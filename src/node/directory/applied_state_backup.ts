@@ -1,6 +1,6 @@
 /**
  * A backup of the applied state outside the LSM tree. It preserves the membership at the start of the log if
- * the tree's manifest is lost (damaged_tree.ts).
+ * the tree's manifest is lost (damaged_storage.ts).
  *
  *     applied.state := "KVAPPLD\n"  version:u16 (1)  zero:u16  stateLength:u32  index:u64  term:u64
  *                      state  crc:u32
@@ -19,7 +19,7 @@ import type { Configuration } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { isNoSpace } from '../../storage/log/segments/segment.ts';
-import { asStorageError } from './storage_error.ts';
+import { asStorageError } from '../stop_reason.ts';
 
 const FILE_NAME = 'applied.state';
 const MAGIC = new TextEncoder().encode('KVAPPLD\n');

@@ -35,7 +35,7 @@ const documentSchema = z.object({
   lineage: lineageSchema,
 });
 
-export interface StoredLineage {
+interface StoredLineage {
   readonly lineage: Lineage;
   /** The wall-clock time at which this node applied the first entry of an empty cluster, or 0. */
   readonly bootstrappedMs: number;
@@ -45,7 +45,7 @@ export interface StoredLineage {
 const NOTHING_STORED: StoredLineage = { lineage: EMPTY_LINEAGE, bootstrappedMs: 0 };
 
 /** The position of the last applied entry. */
-export interface AppliedPosition {
+interface AppliedPosition {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
 }
@@ -104,7 +104,7 @@ function markOf({ data }: Entry): string {
   return data.length === MARK_BYTES ? Buffer.from(data).toString('hex') : '';
 }
 
-export interface LineageRecordOptions {
+interface LineageRecordOptions {
   readonly disk: Disk;
   readonly path: string;
   readonly clusterId: string;

@@ -8,7 +8,7 @@
  *     log/             the Raft log (docs/formats/log.md)
  *     log.durable      the log's last known durable position (docs/formats/log.md)
  *     tree/            the LSM tree's files
- *     tree.damaged-N/  trees that failed to open and were set aside (damaged_tree.ts)
+ *     tree.damaged-N/  trees that failed to open and were set aside (damaged_storage.ts)
  *     applied.state    backup of the tree's applied state (applied_state_backup.ts)
  *     snapshots/       snapshots created for or received from other nodes
  *
@@ -39,19 +39,19 @@ import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { Tree } from '../../storage/tree.ts';
 import { decodeNodeState } from '../node_state.ts';
-import { withRecoveryAdvice } from './damaged_log.ts';
+import { asStorageError } from '../stop_reason.ts';
 import {
   findRecoveryState,
   type KnownState,
   setTreeAside,
   type TreeRecoveryContext,
+  withRecoveryAdvice,
   withTreeSetAside,
-} from './damaged_tree.ts';
+} from './damaged_storage.ts';
 import { releaseDiskReserve } from './disk_reserve.ts';
 import { type Identity, readIdentity, writeIdentity } from './identity.ts';
 import { recordRelease, withReleaseHint } from './last_release.ts';
 import { LineageRecord } from './lineage_record.ts';
-import { asStorageError } from './storage_error.ts';
 
 /** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */
 export const RECOVERY_DIRECTORY = 'recovery';
@@ -77,7 +77,7 @@ export interface NodeStorage {
   close(): Promise<void>;
 }
 
-export interface OpenStorageOptions {
+interface OpenStorageOptions {
   readonly disk: Disk;
   readonly path: string;
   readonly config: Config;

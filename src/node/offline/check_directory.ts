@@ -13,8 +13,7 @@ import { openSnapshot, verifySnapshot } from '../../storage/snapshot/snapshot_re
 import { MANIFEST_NAME } from '../../storage/tables/format/manifest.ts';
 import { TABLES_DIRECTORY } from '../../storage/tables/table_store.ts';
 import { verifyTree } from '../../storage/tables/verify_tree.ts';
-import { DAMAGED_LOG_PATTERN, logRecoveryAdvice } from '../directory/damaged_log.ts';
-import { isDamagedTreeName } from '../directory/damaged_tree.ts';
+import { DAMAGED_LOG_PATTERN, isDamagedTreeName, logRecoveryAdvice } from '../directory/damaged_storage.ts';
 import { EpochRecord } from '../directory/epoch_record.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { withReleaseHint } from '../directory/last_release.ts';
@@ -36,7 +35,7 @@ export interface Damage {
    */
   readonly keyRange?: KeyRange;
 }
-export interface CheckReport {
+interface CheckReport {
   readonly node: { readonly nodeId: number; readonly clusterId: string; readonly tree: string };
   /** Number of files checked. */
   readonly files: number;

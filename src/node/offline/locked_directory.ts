@@ -1,7 +1,7 @@
 /** Locks a stopped node's data directory for an offline command. */
 import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import { asStorageError } from '../directory/storage_error.ts';
+import { asStorageError } from '../stop_reason.ts';
 
 /** The entries of a data directory that offline commands create, with their temporary and set-aside forms. */
 export const STORE_ENTRY =

@@ -11,11 +11,13 @@
  * - A failure leaves the directory as empty, or as unusable, as it was.
  */
 import { KvError } from '../../foundation/errors.ts';
-import type { Disk } from '../../storage/disk/disk.ts';
-import { makeDurableDirectory } from '../../storage/disk/disk.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { StorageConfig } from '../../foundation/settings/config.ts';
+import { type Disk, makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
+import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { RESTORE_DIRECTORY } from '../directory/node_storage.ts';
-import { asStorageError } from '../directory/storage_error.ts';
+import { asStorageError } from '../stop_reason.ts';
 import { STORE_ENTRY, withLockedDirectory } from './locked_directory.ts';
 
 /** What file systems, desktops and a killed holder of the lock leave in a directory that counts as empty. */
@@ -103,4 +105,36 @@ async function moveEntries(
     await disk.rename(`${from}/${name}`, `${to}/${name}`);
   await disk.syncDirectory(to);
   await disk.syncDirectory(from);
+}
+
+interface NewLogOptions {
+  readonly disk: Disk;
+  /** The log's directory. */
+  readonly path: string;
+  readonly ports: Ports;
+  readonly config: StorageConfig;
+}
+
+/** Creates an empty log that continues after the entry at `index` and `term`. */
+export async function createLogAt(options: NewLogOptions, index: number, term: number): Promise<void> {
+  const { disk, path, ports, config } = options;
+  const { relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes: cacheBytes } = config;
+  const durability = 'fsync';
+  const log = await SegmentedLog.open({
+    disk,
+    path,
+    durability,
+    relaxedFlushMs,
+    segmentSizeBytes,
+    preallocateBytes,
+    cacheBytes,
+    ports,
+  });
+  try {
+    await log.reset(index, term);
+    // Persist the term, so that the node never participates in an earlier one.
+    await log.append({ term, vote: 0, commit: index }, [], true);
+  } finally {
+    await log.close();
+  }
 }

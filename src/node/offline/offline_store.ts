@@ -27,7 +27,7 @@ import { openTree } from '../../storage/open_tree.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { dependsOnLimits, EntryReader } from '../../wire/commands/entry_codec.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
-import { readsOf } from '../replication/entry_reads.ts';
+import { readsOf } from '../replication/applier.ts';
 
 const SPACE_CHECK_MS = 200;
 
@@ -148,7 +148,7 @@ export class OfflineStore {
   /**
    * Checkpoints the new cluster's initial state and closes the store. `change` derives that state from the
    * current one. The checkpoint counts as one more entry in `term`, and the new log starts after it
-   * (begin_log.ts).
+   * (new_directory.ts).
    * @throws KvError NO_SPACE, STORAGE_FAILED, or any error from `change`
    */
   async finish(

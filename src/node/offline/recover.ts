@@ -25,13 +25,13 @@ import { salvageEntries } from '../../storage/log/salvage.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { linkTree } from '../../storage/tables/linked_tree.ts';
 import { writeChecksummedJson } from '../directory/checksummed_json.ts';
-import { hasPeers } from '../directory/damaged_log.ts';
+import { hasPeers } from '../directory/damaged_storage.ts';
 import { recoveredIdentity } from '../directory/founding.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
 import { beginLineage, LINEAGE_FILE, parentAt, readLineageFile } from '../directory/lineage_record.ts';
 import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';
-import { createLogAt } from './begin_log.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
+import { createLogAt } from './new_directory.ts';
 import { type OfflineConfig, OfflineStore } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
 import { inspectSurvivor, LOSS_FILE, readLoss, type Survivor } from './survivor.ts';
@@ -40,7 +40,7 @@ const BACKUP_SUFFIX_PATTERN = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
 /** Placeholders for a node whose addresses are unknown. The node records its real addresses at startup. */
 const PLACEHOLDER_ADDRESSES = { peerAddress: '127.0.0.1:7401', clientAddress: '127.0.0.1:7400' };
 
-export interface RecoverOptions {
+interface RecoverOptions {
   readonly disk: Disk;
   /** The data directory. */
   readonly path: string;

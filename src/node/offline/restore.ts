@@ -23,11 +23,13 @@ import { openPortable } from '../../storage/snapshot/portable_file.ts';
 import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
 import type { LineageParent } from '../../wire/messages/lineage.ts';
 import { restoredIdentity } from '../directory/founding.ts';
+import { writeIdentity } from '../directory/identity.ts';
 import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
-import { buildDirectoryAtomically } from './new_directory.ts';
-import { withRaisedRevision } from './raised_revision.ts';
+import { buildDirectoryAtomically, createLogAt } from './new_directory.ts';
+import { openAtPointInTime, type PointInTimeSource } from './past_store.ts';
+import { bumpBeyond, withRaisedRevision } from './raised_revision.ts';
 
 export interface NewDirectoryOptions {
   readonly disk: Disk;
@@ -46,7 +48,7 @@ export interface RestoreOptions extends NewDirectoryOptions {
   readonly file: string;
 }
 
-export interface RestoreResult {
+interface RestoreResult {
   readonly clusterId: string;
   /** The revision of the restored store. */
   readonly revision: number;
@@ -101,7 +103,7 @@ async function buildDataDirectory(
  * Returns the seed of the new cluster id. It is deterministic, so that founding members agree without
  * communicating, and founders that restored different states do not. A single node draws its seed.
  */
-export function clusterIdSeed(
+function clusterIdSeed(
   { members, ports, bumpRevision }: NewDirectoryOptions,
   { clusterId, index, term, revision }: LineageParent,
 ): Uint8Array {
@@ -109,4 +111,52 @@ export function clusterIdSeed(
   return createHash('sha256')
     .update(JSON.stringify([members, clusterId, index, term, revision, bumpRevision]))
     .digest();
+}
+
+export interface PointInTimeRestoreResult {
+  readonly clusterId: string;
+  /** The revision of the restored store. Equals its compaction revision. */
+  readonly revision: number;
+  /**
+   * The old store's revision at the restore point. All founding members of one cluster must restore to it.
+   */
+  readonly pastRevision: number;
+  /** The timestamp of the last restored entry, by the old store's clock. */
+  readonly pastTimeMs: number;
+}
+
+/**
+ * Point-in-time restore: like `restoreDirectory`, but creates the data directory from the store at a given
+ * revision or time (past_store.ts). The cluster gets a new id.
+ *
+ * @throws KvError as restoreDirectory and openAtPointInTime
+ */
+export function restoreToPointInTime(
+  options: NewDirectoryOptions,
+  past: PointInTimeSource,
+): Promise<PointInTimeRestoreResult> {
+  const { disk, ports, config, nodeId, members } = options;
+  return buildDirectoryAtomically(options, async (tempPath) => {
+    const store = await openAtPointInTime({ disk, path: `${tempPath}/tree`, ports, config }, past);
+    try {
+      const { index, term, revision: pastRevision, timeMs: pastTimeMs } = store;
+      const parent = parentAt(past.parent, { index, term, revision: pastRevision });
+      const bumpRevision = bumpBeyond(past.knownRevision ?? 0, pastRevision, options.bumpRevision);
+      const seed = clusterIdSeed({ ...options, bumpRevision }, parent);
+      const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
+      const start = await store.finish(identity.configuration, term, (state) =>
+        withRaisedRevision(state, bumpRevision),
+      );
+      await createLogAt(
+        { disk, path: `${tempPath}/log`, ports, config: config.storage },
+        start.index,
+        start.term,
+      );
+      await beginLineage(disk, tempPath, identity.clusterId, parent);
+      await writeIdentity(disk, tempPath, identity);
+      return { clusterId: identity.clusterId, revision: start.revision, pastRevision, pastTimeMs };
+    } finally {
+      await store.close();
+    }
+  });
 }

@@ -22,10 +22,15 @@ import {
   ENTRY_NOOP,
   type Entry,
 } from '../../raft/types.ts';
-import type { Engine } from '../../storage/engine/engine_port.ts';
+import type {
+  Engine,
+  IndexRange,
+  KeyVersion,
+  LoadRange,
+  LoadRequest,
+} from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
-import { readsOf } from './entry_reads.ts';
 import type { Proposals } from './proposals.ts';
 
 const SLICE_MS = 10;
@@ -36,7 +41,7 @@ const APPLY_BOUNDS = exponentialBounds(0.0001, 4, 7);
 /** The commands of an entry that local callers wait for, in order. Empty if another node proposed it. */
 type Proposed = ReturnType<Proposals['commandsOf']>;
 
-export interface ApplierOptions {
+interface ApplierOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly proposals: Proposals;
@@ -295,4 +300,25 @@ export class Applier {
     this.#head++;
     this.#backlogBytes -= entry.data.length;
   }
+}
+
+/** REQUIRES: a command entry. */
+export function readsOf(
+  entry: Entry,
+  stateMachine: StateMachine,
+  proposed: readonly { readonly decoded: Command | undefined }[] = [],
+): LoadRequest {
+  const keys: Uint8Array[] = [];
+  const ranges: LoadRange[] = [];
+  const older: KeyVersion[] = [];
+  const naming: IndexRange[] = [];
+  const reader = new EntryReader(entry.data);
+  for (let i = 0; reader.next(); i++) {
+    const reads = stateMachine.reads(proposed[i]?.decoded ?? decodeCommand(reader.command()), reader.limits);
+    for (const key of reads.keys) keys.push(key);
+    for (const range of reads.ranges) ranges.push(range);
+    for (const version of reads.older ?? []) older.push(version);
+    for (const rows of reads.naming ?? []) naming.push(rows);
+  }
+  return { keys, ranges, older, naming };
 }

@@ -29,7 +29,7 @@ const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
 const schema = z.object({ isOff: z.boolean(), reliableFromMs: z.number() });
 type Saved = Pick<ClockStatus, 'isOff' | 'reliableFromMs'>;
 
-export interface ClockCheckOptions {
+interface ClockCheckOptions {
   readonly disk: Disk;
   /** The data directory. */
   readonly path: string;

@@ -10,17 +10,16 @@
  * - Every waiter is settled exactly once.
  * - Queued and in-flight bytes stay below `maxPendingBytes`.
  */
-
 import { KvError } from '../../foundation/errors.ts';
+import type { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { Entry, ProposeResult } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
-import type { Acknowledgement } from '../../service/write_stages.ts';
+import { type Acknowledgement, stageTimes, type WriteStages } from '../../service/write_stages.ts';
 import { dependsOnLimits, EntryBuilder, encodeLimits } from '../../wire/commands/entry_codec.ts';
 import { STOPPING } from '../stop_reason.ts';
-import type { SlowWrites } from './slow_writes.ts';
 
 interface Waiter {
   readonly command: Uint8Array;
@@ -50,7 +49,7 @@ interface Batch {
 /** Placeholder for a command that is already in the log. */
 const NO_COMMAND = new Uint8Array(0);
 
-export interface ProposalsOptions {
+interface ProposalsOptions {
   readonly maxEntryBytes: number;
   readonly maxPendingBytes: number;
   /** Encoded into each entry that contains a command which depends on these limits. */
@@ -415,5 +414,38 @@ function proposeError(result: Extract<ProposeResult, { ok: false }>): KvError {
       return new KvError('NO_LEADER', 'leadership is being handed over; try again');
     default:
       return new KvError('NOT_LEADER', 'this node does not lead');
+  }
+}
+
+/**
+ * Reports per-stage timings of slow or traced writes. Every write records its timestamps as plain numbers.
+ * A `WriteStages` object is allocated only if the write is slow or traced.
+ *
+ * Invariant: a slow write that arrived through a door is logged by that door (server/slow_calls.ts).
+ * Forwarded, embedded and internal writes are logged here.
+ */
+export class SlowWrites {
+  readonly #slowMs: number;
+  readonly #warnings: BoundedWarnings;
+
+  /** @param slowMs The duration at which a write counts as slow. 0 disables the check. */
+  constructor(slowMs: number, warnings: BoundedWarnings) {
+    this.#slowMs = slowMs === 0 ? Number.POSITIVE_INFINITY : slowMs;
+    this.#warnings = warnings;
+  }
+
+  /** Returns whether a finished write was slow or traced, so that its stage timings are needed. */
+  needsTimings(call: CallOptions | undefined, queuedMs: number, endedMs: number): boolean {
+    return endedMs - queuedMs >= this.#slowMs || call?.request?.span !== undefined;
+  }
+
+  report(call: CallOptions | undefined, stages: WriteStages, endedMs: number): void {
+    // Options without a caller or request context may be shared by many calls, so do not mutate them.
+    if (call?.caller !== undefined || call?.request !== undefined) call.stages = stages;
+    if (call?.caller !== undefined || endedMs - stages.queuedMs < this.#slowMs) return;
+    this.#warnings.warn('a write was slow', {
+      tookMs: Math.round(endedMs - stages.queuedMs),
+      ...stageTimes(stages, endedMs),
+    });
   }
 }

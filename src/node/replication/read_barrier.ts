@@ -26,7 +26,7 @@ interface Round {
   index: number;
 }
 
-export interface ReadBarrierOptions {
+interface ReadBarrierOptions {
   /** Requests a read index from Raft. Returns false if there is no leader. */
   readonly readIndex: (context: number) => boolean;
   readonly nowMs: () => number;

@@ -10,10 +10,9 @@
  * - A log or apply failure stops the loop: `onFailure` is called once, and nothing more is sent, appended or
  *   applied.
  */
-
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import type { Clock, Timers } from '../../foundation/ports.ts';
+import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import { wasRemoved } from '../../raft/configuration.ts';
 import {
@@ -29,12 +28,10 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { RAFT_PREFIX } from '../../wire/peer_codec.ts';
 import { decodeMessage, encodeMessage } from '../../wire/raft_codec.ts';
-import { asStorageError } from '../directory/storage_error.ts';
 import type { NodeState } from '../node_state.ts';
-import { withFileDetails } from '../stop_reason.ts';
+import { asStorageError, withFileDetails } from '../stop_reason.ts';
 import type { Applier } from './applier.ts';
 import type { Proposals } from './proposals.ts';
-import { RaftOutbox } from './raft_outbox.ts';
 import type { ReadBarrier } from './read_barrier.ts';
 import type { Snapshots } from './snapshots.ts';
 import type { StoreClock } from './store_clock.ts';
@@ -56,7 +53,7 @@ const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
 /** An upper bound on the size of a log record excluding its data. */
 const RECORD_OVERHEAD_BYTES = 64;
 
-export interface ReadyLoopOptions {
+interface ReadyLoopOptions {
   readonly raft: RaftCore;
   readonly log: SegmentedLog;
   readonly engine: Engine;
@@ -438,5 +435,82 @@ export class ReadyLoop {
     this.#stopped = true;
     this.outbox.close();
     await this.#lastAppend;
+  }
+}
+
+const LARGE_COMMIT_BYTES = 64 * 1024;
+const LARGE_COMMIT_DELAY_MS = 5;
+/** How long after its last request a peer counts as forwarding. */
+const FORWARDING_MS = 1_000;
+
+/**
+ * Sends Raft messages. After a large batch it delays the commit notice, which the next append is likely to
+ * carry: a follower then applies one batch while its disk syncs the next.
+ *
+ * Invariants: to Raft this is a network that delays or loses an empty append. Messages to a peer keep their
+ * order. A peer that forwards calls gets its notices at once, because its callers wait for them.
+ */
+export class RaftOutbox {
+  readonly #transmit: (message: Message) => void;
+  readonly #clock: Clock;
+  readonly #timers: Timers;
+  readonly #delayed = new Map<NodeId, { readonly notice: Message; readonly timer: TimerHandle }>();
+  readonly #lastRequestMs = new Map<NodeId, number>();
+
+  constructor(transmit: (message: Message) => void, clock: Clock, timers: Timers) {
+    this.#transmit = transmit;
+    this.#clock = clock;
+    this.#timers = timers;
+  }
+
+  sendReady({ messages, committed }: Pick<Ready, 'messages' | 'committed'>): void {
+    let committedBytes = 0;
+    for (const entry of committed) committedBytes += entry.data.length;
+    const delays = committedBytes >= LARGE_COMMIT_BYTES;
+    for (const message of messages) {
+      if (delays && this.#mayDelay(message)) this.#delay(message);
+      else this.send(message);
+    }
+  }
+
+  send(message: Message): void {
+    const notice = this.#takeDelayed(message.to);
+    if (notice !== undefined && message.type !== 'appendRequest') this.#transmit(notice);
+    this.#transmit(message);
+  }
+
+  /** Records that a peer has sent a request, such as a forwarded write. */
+  noteRequest(from: NodeId): void {
+    this.#lastRequestMs.set(from, this.#clock.monotonicMs());
+  }
+
+  #mayDelay(message: Message): boolean {
+    if (message.type !== 'appendRequest' || message.entries.length > 0) return false;
+    const lastRequestMs = this.#lastRequestMs.get(message.to) ?? Number.NEGATIVE_INFINITY;
+    return this.#clock.monotonicMs() - lastRequestMs >= FORWARDING_MS;
+  }
+
+  /** A newer notice replaces an older one and keeps its timer. */
+  #delay(notice: Message): void {
+    const timer =
+      this.#delayed.get(notice.to)?.timer ??
+      this.#timers.after(LARGE_COMMIT_DELAY_MS, () => {
+        const newest = this.#takeDelayed(notice.to);
+        if (newest !== undefined) this.#transmit(newest);
+      });
+    this.#delayed.set(notice.to, { notice, timer });
+  }
+
+  #takeDelayed(peer: NodeId): Message | undefined {
+    const delayed = this.#delayed.get(peer);
+    if (delayed === undefined) return undefined;
+    this.#delayed.delete(peer);
+    delayed.timer.cancel();
+    return delayed.notice;
+  }
+
+  /** Drops the delayed notices. */
+  close(): void {
+    for (const peer of this.#delayed.keys()) this.#takeDelayed(peer);
   }
 }

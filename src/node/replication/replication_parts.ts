@@ -20,10 +20,9 @@ import { GuardedTransport } from '../upgrade/guarded_transport.ts';
 import { Waiters } from '../waiters.ts';
 import { Applier } from './applier.ts';
 import { ClockCheck } from './clock_check.ts';
-import { Proposals } from './proposals.ts';
+import { Proposals, SlowWrites } from './proposals.ts';
 import { ReadBarrier } from './read_barrier.ts';
 import { ReadyLoop } from './ready_loop.ts';
-import { SlowWrites } from './slow_writes.ts';
 import { Snapshots } from './snapshots.ts';
 import { StoreClock } from './store_clock.ts';
 
@@ -31,7 +30,7 @@ import { StoreClock } from './store_clock.ts';
 const ENTRY_OVERHEAD_BYTES = 64 * 1024;
 
 /** Callbacks from the replication components to the node. */
-export interface ReplicationHooks {
+interface ReplicationHooks {
   readonly configurationApplied: (configuration: Configuration, before: Configuration) => void;
   readonly roleChanged: () => void;
   /** Called just before the state machine is restored from a snapshot. */

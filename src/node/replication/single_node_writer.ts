@@ -25,7 +25,7 @@ import type { StoreClock } from './store_clock.ts';
 /** Larger entries gain nothing from being written within the call. */
 const MAX_ENTRY_BYTES = 256 * 1024;
 
-export interface SingleNodeWriterOptions {
+interface SingleNodeWriterOptions {
   readonly raft: RaftCore;
   readonly log: SegmentedLog;
   readonly applier: Applier;

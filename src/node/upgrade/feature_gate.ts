@@ -2,7 +2,7 @@
  * Blocks new features while any member runs a release that cannot handle them.
  *
  * Code calls `require` with a feature from features.ts before using it. The cluster's active feature level
- * (level_record.ts) determines what is allowed. `finish` raises the level once every member supports it, and
+ * determines what is allowed. `finish` raises the level once every member supports it, and
  * older members are rejected from then on (guarded_transport.ts). On a single node, or if every member was
  * created by a release that supports the level, the first use raises it automatically. Until then nothing is
  * written, so a downgrade remains possible.
@@ -23,10 +23,8 @@ import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts'
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { Waiters } from '../waiters.ts';
-import { FEATURES, type Feature, featureSpec, SUPPORTED_LEVEL } from './features.ts';
+import { FEATURES, type Feature, featureSpec, levelCommand, readLevel, SUPPORTED_LEVEL } from './features.ts';
 import type { GuardedTransport } from './guarded_transport.ts';
-import { levelCommand, readLevel } from './level_record.ts';
-import { type MemberRelease, MemberReleases, type ReleaseInfo } from './member_releases.ts';
 
 const FINISH_HINT = 'run "kvorum upgrade finish"';
 
@@ -306,4 +304,91 @@ function checkMemberLevels(
     'UNAVAILABLE',
     `${what} needs every member to know level ${level}, and ${names} does not say: start it, or remove it with "kvorum member remove ID"`,
   );
+}
+
+const TIMEOUT_MS = 1_000;
+const MAX_RELEASE_LENGTH = 64;
+
+const level = z.number().int().min(0);
+const release = z.string().max(MAX_RELEASE_LENGTH);
+const responseSchema = z.object({
+  version: release.optional(),
+  upgrade: z.object({ release, level, firstLevel: level }).optional(),
+});
+
+/** The release information that a node reports about itself. */
+interface ReleaseInfo {
+  readonly release: string;
+  /** The highest feature level that the release supports. */
+  readonly level: number;
+  /**
+   * The level of the release that created the node's data directory. Lower than `level` if the node was
+   * upgraded.
+   */
+  readonly firstLevel: number;
+}
+
+interface MemberRelease {
+  readonly id: NodeId;
+  readonly peerAddress: string;
+  /** Undefined if the member has not responded since this node started. */
+  readonly releaseInfo: ReleaseInfo | undefined;
+  /** The error message of this query, or empty if the member responded. */
+  readonly problem: string;
+}
+
+interface MemberReleasesOptions {
+  readonly own: ReleaseInfo;
+  readonly raft: RaftCore;
+  readonly rpc: PeerRpc;
+}
+
+/**
+ * Queries each member's release and supported feature level (features.ts). Remembers the last response of
+ * members that are unreachable. The format follows status_queries.ts:
+ *
+ *     question := { "upgrade": {} }
+ *     answer   := { "upgrade": { "release", "level", "firstLevel" } }
+ *
+ * Release 0.1.0 responds with its plain status, which has a `version` but no level. That counts as level 0.
+ */
+class MemberReleases {
+  readonly #options: MemberReleasesOptions;
+  readonly #lastKnown = new Map<NodeId, ReleaseInfo>();
+
+  constructor(options: MemberReleasesOptions) {
+    this.#options = options;
+  }
+
+  /** Queries every member, including learners. */
+  queryAll(): Promise<MemberRelease[]> {
+    const { raft, own } = this.#options;
+    const { members } = raft.status().configuration;
+    for (const id of this.#lastKnown.keys())
+      if (!members.some((member) => member.id === id)) this.#lastKnown.delete(id);
+    return Promise.all(
+      members.map(async ({ id, peerAddress }): Promise<MemberRelease> => {
+        if (id === raft.id) return { id, peerAddress, releaseInfo: own, problem: '' };
+        try {
+          return { id, peerAddress, releaseInfo: await this.query(id), problem: '' };
+        } catch (error) {
+          return {
+            id,
+            peerAddress,
+            releaseInfo: this.#lastKnown.get(id),
+            problem: messageOf(error),
+          };
+        }
+      }),
+    );
+  }
+
+  /** @throws KvError UNAVAILABLE, TIMEOUT, PROTOCOL */
+  async query(peer: NodeId): Promise<ReleaseInfo> {
+    const body = await this.#options.rpc.call(peer, PEER_STATUS, encodeJson({ upgrade: {} }), TIMEOUT_MS);
+    const { version = '0.1.0', upgrade } = responseSchema.parse(decodeJson(body));
+    const releaseInfo = upgrade ?? { release: version, level: 0, firstLevel: 0 };
+    this.#lastKnown.set(peer, releaseInfo);
+    return releaseInfo;
+  }
 }

@@ -16,7 +16,7 @@ import type { Timers } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 
-export const REFUSED_MS = 5_000;
+const REFUSED_MS = 5_000;
 
 export class GuardedTransport implements Transport {
   readonly #inner: Transport;

@@ -7,16 +7,17 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
-import type { AuthTable } from '../../../kv/auth/auth.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
+import type { AuthTable, UserPermissions } from '../../../kv/auth/auth.ts';
 import { checkCommandAccess, checkReadAccess } from '../../../kv/auth/auth_check.ts';
-import type { AuthChange } from '../../../kv/model/auth_types.ts';
+import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
 import type { PlainCommand, Refusal } from '../../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
-import { type AdministrationCall, CALLS } from '../../../service/calls.ts';
-import { type Identity, UNKNOWN_USER_GENERATION } from '../../../service/identity.ts';
+import { type AdministrationCall, CALLS, COMMAND_CALLS } from '../../../service/calls.ts';
+import { type Identity, INTERNAL_IDENTITY, UNKNOWN_USER_GENERATION } from '../../../service/identity.ts';
 import type { MayAccess } from '../../../service/limits/quota_rate_limiter.ts';
+import { ACTIONS, type AdminAction, actionKey, actionOf } from '../../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../../wire/messages/messages.ts';
-import { hasAction, refuseEscalation } from './escalation.ts';
 
 export class AuthGate {
   readonly auth: AuthTable;
@@ -133,4 +134,151 @@ const noKeys = (): readonly Uint8Array[] => [];
 
 function throwIfRefused(refusal: Refusal | undefined): void {
   if (refusal !== undefined) throw new KvError(refusal.code, refusal.message);
+}
+
+/**
+ * Checks permissions before a command is proposed. The state machine checks key permissions again when it
+ * applies the command. Administrative actions are checked only here.
+ *
+ * Invariant: a denial never rests on permissions that are older than the call.
+ *
+ * Returns the identity under which the command is proposed. Rejects with a KvError if it is denied.
+ */
+export function authorizeWrite(
+  gate: AuthGate,
+  barrier: () => Promise<void>,
+  command: PlainCommand,
+  identity: Identity | undefined,
+): MaybePromise<Identity | undefined> {
+  if (identity?.user === '') return identity;
+  const administration = COMMAND_CALLS[command.type];
+  if (administration !== undefined) {
+    return resolveAdminIdentity(gate, barrier, identity, () => {
+      if (command.type === 'authChange') gate.checkChange(identity, command.change);
+      else gate.checkCall(identity, administration);
+    });
+  }
+  return checkOrRetry(barrier, () => {
+    if (gate.auth.enabled) gate.checkCommand(gate.userOf(identity), command);
+    return identity;
+  });
+}
+
+/** Runs `check`. After a denial, catches up with the cluster and lets a second run decide. */
+export async function checkWithBarrierRetry<T>(barrier: () => Promise<void>, check: () => T): Promise<T> {
+  return checkOrRetry(barrier, check);
+}
+
+function checkOrRetry<T>(barrier: () => Promise<void>, check: () => T): MaybePromise<T> {
+  try {
+    return check();
+  } catch (error) {
+    if (!(error instanceof KvError)) throw error;
+    return barrier().then(check);
+  }
+}
+
+/**
+ * Chooses the identity under which an authorized admin call is proposed or forwarded to the leader.
+ *
+ * Root users keep their identity and are checked again there. A user authorized by an admin action is checked
+ * here, after a read barrier, and the call proceeds under the cluster's identity. Otherwise older releases
+ * without actions would reject the command during apply, and nodes would diverge.
+ *
+ * As a result, revoking an action does not stop a call that is already in flight.
+ *
+ * Returns the identity under which an admin call proceeds.
+ * @param barrier resolves when this node has applied everything that the cluster had committed
+ * @throws any error that `check` throws after the barrier
+ */
+export async function resolveAdminIdentity(
+  gate: AuthGate,
+  barrier: () => Promise<void>,
+  identity: Identity | undefined,
+  check: () => void,
+): Promise<Identity | undefined> {
+  if (!gate.auth.enabled || gate.isRoot(identity)) return identity;
+  await barrier();
+  // Do not elevate the caller: if auth is re-enabled before apply, the command must be rejected.
+  if (!gate.auth.enabled) return identity;
+  check();
+  return gate.isRoot(identity) ? identity : INTERNAL_IDENTITY;
+}
+
+/**
+ * Prevents privilege escalation by non-root users who have the `users` action.
+ *
+ * By design, they can grant themselves any key permission. They cannot change the root role or its holders,
+ * or enable or disable auth. They also cannot obtain an action that they lack, whether by granting it,
+ * granting a role with it, or changing the password of a user who has it.
+ *
+ * Racing with a change by root gains nothing: the outcome is the same as if their change had come just before
+ * it.
+ */
+function hasAction({ root, write }: UserPermissions, action: AdminAction): boolean {
+  return root || write.coversKey(actionKey(action));
+}
+
+/**
+ * Returns a refusal if the change would escalate the user's privileges, otherwise undefined.
+ * REQUIRES: auth is enabled, and the user has the `users` action.
+ */
+export function refuseEscalation(
+  auth: AuthTable,
+  user: string,
+  change: AuthChange | AuthRequest,
+): Refusal | undefined {
+  const caller = auth.permissionsOf(user);
+  if (caller.root) return undefined;
+  switch (change.type) {
+    case 'enable':
+    case 'disable':
+      return rootRequired('switches enforcement');
+    case 'userAdd':
+      return undefined;
+    case 'userDelete':
+    case 'userRevokeRole':
+      return refuseRootUser(auth, change.user);
+    case 'userChangePassword':
+      return refuseRootUser(auth, change.user) ?? refuseExtraActions(caller, auth.permissionsOf(change.user));
+    case 'userGrantRole':
+      return refuseRootUser(auth, change.user) ?? refuseRole(auth, caller, change.role);
+    case 'roleAdd':
+    case 'roleDelete':
+    case 'roleRevoke':
+      return refuseRootRole(change.role);
+    case 'roleGrant': {
+      const action = actionOf(change.grant);
+      const lacking = action !== undefined && !hasAction(caller, action) ? missingAction(action) : undefined;
+      return refuseRootRole(change.role) ?? lacking;
+    }
+  }
+}
+
+function refuseRootUser(auth: AuthTable, user: string): Refusal | undefined {
+  return auth.permissionsOf(user).root ? rootRequired('changes users who have the role root') : undefined;
+}
+
+function refuseRootRole(role: string): Refusal | undefined {
+  return role === ROOT ? rootRequired('changes, grants or revokes the role root') : undefined;
+}
+
+function refuseRole(auth: AuthTable, caller: UserPermissions, role: string): Refusal | undefined {
+  const granted = auth.role(role)?.grants.map(actionOf) ?? [];
+  const lacking = granted.find((action) => action !== undefined && !hasAction(caller, action));
+  return refuseRootRole(role) ?? (lacking && missingAction(lacking));
+}
+
+function refuseExtraActions(caller: UserPermissions, target: UserPermissions): Refusal | undefined {
+  const lacking = ACTIONS.find((action) => hasAction(target, action) && !hasAction(caller, action));
+  return lacking && missingAction(lacking);
+}
+
+function rootRequired(operation: string): Refusal {
+  return { code: 'PERMISSION_DENIED', message: `permission denied: only who has the role root ${operation}` };
+}
+
+function missingAction(action: AdminAction): Refusal {
+  const message = `permission denied: who does not have the action ${action} cannot give or take over it`;
+  return { code: 'PERMISSION_DENIED', message };
 }

@@ -41,7 +41,7 @@ export interface KeyHashOptions {
   readonly pendingInstall: () => Promise<void> | undefined;
 }
 
-export interface HashedRange extends KeyRange {
+interface HashedRange extends KeyRange {
   readonly revision: number;
   readonly compactRevision: number;
 }

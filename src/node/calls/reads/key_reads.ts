@@ -6,7 +6,6 @@
  * - No read runs during a snapshot install.
  * - A linearizable read on the leader deletes expired keys first, even if the expiry task has not run yet.
  */
-
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import {
@@ -35,7 +34,6 @@ import type { ReadyLoop } from '../../replication/ready_loop.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { Waiters } from '../../waiters.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
-import { revisionToRead } from './read_revision.ts';
 
 export interface KeyReadsOptions {
   readonly ports: Ports;
@@ -306,4 +304,42 @@ export class KeyReads {
         : { revision, records, more, owned };
     return page instanceof Promise ? page.then(answer) : answer(page);
   }
+}
+
+/** @throws KvError FUTURE_REVISION, COMPACTED (details.compactRevision), INVALID_ARGUMENT */
+function revisionToRead(
+  request: ReadOptions,
+  store: StateMachine,
+  clock: Pick<StoreClock, 'estimateMs'>,
+): number {
+  const revision = request.atTimeMs === undefined ? request.revision : revisionOfTime(request, store, clock);
+  if (revision === 0) return store.revision;
+  if (revision > store.revision) {
+    throw new KvError(
+      'FUTURE_REVISION',
+      `revision ${revision} does not exist yet; the store is at ${store.revision}`,
+    );
+  }
+  if (revision < store.compactRevision)
+    throw compactedError(`revision ${revision} has been compacted`, store);
+  return revision;
+}
+
+function revisionOfTime(
+  { atTimeMs = 0, revision }: ReadOptions,
+  store: StateMachine,
+  clock: Pick<StoreClock, 'estimateMs'>,
+): number {
+  if (revision !== 0) throw new KvError('INVALID_ARGUMENT', 'a read names either a revision or a time');
+  if (atTimeMs > clock.estimateMs()) {
+    throw new KvError('FUTURE_REVISION', `the time ${atTimeMs} has not come yet`, { details: { atTimeMs } });
+  }
+  const found = store.revisionAt(atTimeMs);
+  if (found === undefined) throw compactedError(`nothing is known any more of the time ${atTimeMs}`, store);
+  return found;
+}
+
+function compactedError(what: string, { compactRevision }: StateMachine): KvError {
+  const details = { compactRevision };
+  return new KvError('COMPACTED', `${what}; ${compactRevision} is the oldest`, { details });
 }

@@ -1,11 +1,13 @@
-/** Serves pages of committed log entries to continuous backups. */
+/**
+ * Serves pages of committed log entries to continuous backups, and retains the entries that they still need.
+ */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { RaftCore, RaftLog } from '../../../raft/types.ts';
 import type { CallOptions } from '../../../service/service.ts';
+import { type Disk, DiskError } from '../../../storage/disk/disk.ts';
 import { type LogPage, type LogPageRequest, MAX_READER_LENGTH } from '../../../wire/client/log_page_codec.ts';
-import type { ArchiveHold } from '../../background/archive_hold.ts';
 import type { LineageRecord } from '../../directory/lineage_record.ts';
 import type { Applier } from '../../replication/applier.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
@@ -15,7 +17,7 @@ import type { Waiters } from '../../waiters.ts';
 const MAX_PAGE_BYTES = 1024 * 1024;
 const MAX_WAIT_MS = 30_000;
 
-export interface LogPagesOptions {
+interface LogPagesOptions {
   readonly clusterId: string;
   readonly lineage: LineageRecord;
   readonly log: RaftLog;
@@ -99,5 +101,115 @@ export class LogPages {
       entries,
       lineage: lineage.at(applier),
     };
+  }
+}
+
+/** An archiver that restarts within this time, even on another machine, resumes without a gap. */
+export const HOLD_MS = 15 * 60_000;
+const MAX_READERS = 16;
+const MARKER_FILE = 'log.archived';
+
+interface ArchiveHoldOptions {
+  readonly disk: Disk;
+  /** The data directory. */
+  readonly path: string;
+  readonly clock: Clock;
+  readonly maxBytes: number;
+  readonly logBytes: () => number;
+  /** Returns the bytes that can be written before disk space is low. */
+  readonly spareBytes: () => number;
+  readonly warn: (message: string, fields: Record<string, unknown>) => void;
+}
+
+interface Reader {
+  readonly archived: number;
+  readonly untilMs: number;
+}
+
+/**
+ * Retains log entries until continuous backups (`kvorum backup start`) have archived them.
+ *
+ * Each backup polls all members in turn and reports its last archived index. Later entries are retained for
+ * `HOLD_MS` after its last request. The marker file `log.archived` preserves the hold across a restart, so
+ * that the backup has time to reconnect.
+ *
+ * Invariant: the hold is released when the log exceeds `maxBytes` or the spare disk space. A stalled backup
+ * thus takes at most half of the space that the store has left, and never stops writes.
+ */
+export class ArchiveHold {
+  readonly #options: ArchiveHoldOptions;
+  readonly #readers = new Map<string, Reader>();
+  /** Whether the marker file exists. Undefined until it is first checked. */
+  #isMarked: boolean | undefined;
+  #isBusy = false;
+  /** True while the log exceeds its limit. Prevents repeated warnings. */
+  #isTooLong = false;
+
+  constructor(options: ArchiveHoldOptions) {
+    this.#options = options;
+  }
+
+  /** Records that a backup has archived all entries through index `archived`. */
+  recordProgress(reader: string, archived: number): void {
+    const untilMs = this.#options.clock.monotonicMs() + HOLD_MS;
+    // Reinsert to keep the map in least-recently-seen order.
+    this.#readers.delete(reader);
+    this.#readers.set(reader, { archived, untilMs });
+    const [oldest] = this.#readers.keys();
+    if (this.#readers.size > MAX_READERS && oldest !== undefined) this.#readers.delete(oldest);
+  }
+
+  /**
+   * Returns the index after which entries must be retained, or undefined if no hold applies. Called about
+   * once a second.
+   */
+  retainAfterIndex(): number | undefined {
+    const { clock, logBytes, spareBytes, warn } = this.#options;
+    const nowMs = clock.monotonicMs();
+    for (const [name, { untilMs }] of this.#readers) if (untilMs <= nowMs) this.#readers.delete(name);
+    this.#updateMark(nowMs);
+    if (this.#isMarked === undefined) return 0;
+    if (this.#readers.size === 0) return undefined;
+    const sizeBytes = logBytes();
+    const maxBytes = Math.min(this.#options.maxBytes, spareBytes());
+    const isTooLong = sizeBytes > maxBytes;
+    if (isTooLong && !this.#isTooLong)
+      warn('the log is cut before it is archived: the backup will have a gap', { sizeBytes, maxBytes });
+    this.#isTooLong = isTooLong;
+    if (isTooLong) return undefined;
+    return Math.min(...[...this.#readers.values()].map(({ archived }) => archived));
+  }
+
+  #updateMark(nowMs: number): void {
+    const isWanted = this.#readers.size > 0;
+    if (this.#isBusy || this.#isMarked === isWanted) return;
+    this.#isBusy = true;
+    this.#syncMarkerFile(isWanted, nowMs).then(
+      () => {
+        this.#isBusy = false;
+      },
+      (error) => {
+        this.#isBusy = false;
+        if (!(error instanceof DiskError)) throw error;
+        // Not fatal: without the marker, the only risk is truncating unarchived entries after a restart.
+        this.#isMarked = isWanted;
+        this.#options.warn('the mark of a continuous backup could not be changed', { error });
+      },
+    );
+  }
+
+  async #syncMarkerFile(isWanted: boolean, nowMs: number): Promise<void> {
+    const { disk, path } = this.#options;
+    const file = `${path}/${MARKER_FILE}`;
+    if (this.#isMarked === undefined) {
+      this.#isMarked = await disk.exists(file);
+      if (this.#isMarked && !isWanted)
+        this.#readers.set('before the restart', { archived: 0, untilMs: nowMs + HOLD_MS });
+      return;
+    }
+    if (isWanted) await (await disk.open(file, 'open')).close();
+    else await disk.remove(file);
+    await disk.syncDirectory(path);
+    this.#isMarked = isWanted;
   }
 }

@@ -8,7 +8,6 @@
  *   for it.
  * - An oversized response without a limit is rejected, never truncated.
  */
-
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
@@ -21,7 +20,12 @@ import {
 } from '../../../kv/ranges/range_collector.ts';
 import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
-import type { RangeRequest, RangeResponse } from '../../../wire/messages/messages.ts';
+import type {
+  RangePageRequest,
+  RangePageResponse,
+  RangeRequest,
+  RangeResponse,
+} from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
 /** Page size when no values are needed. */
@@ -30,7 +34,7 @@ const PAGE_BYTES = 256 * 1024;
 /** Maximum attempts for a read whose revision is compacted during the scan. */
 const MAX_ATTEMPTS = 3;
 
-export interface RangeLimits {
+interface RangeLimits {
   readonly requestTimeoutMs: number;
   /** Maximum total size of the records in a response. */
   readonly maxRangeBytes: number;
@@ -196,4 +200,31 @@ function totalRecordBytes(records: readonly StoredRecord[]): number {
 function tooLarge(maxBytes: number): KvError {
   const message = `the range holds more than the ${maxBytes} bytes that an answer may have: give a limit, or scan it`;
   return new KvError('REQUEST_TOO_LARGE', message, { details: { limitBytes: maxBytes } });
+}
+
+/**
+ * Reads one page of a range, for callers that stream large ranges with bounded memory.
+ *
+ * Invariants:
+ * - Returned records are copies.
+ * - Pages requested at the first page's revision form a consistent snapshot.
+ */
+export async function readRangePage(
+  reads: Pick<Service, 'scan'>,
+  request: RangePageRequest,
+  options?: CallOptions,
+): Promise<RangePageResponse> {
+  const { key, end, level, revision, minRevision, atTimeMs } = request;
+  const reverse = scansReverse(request);
+  const keysOnly = needsNoValues(request);
+  const scanRequest = { level, revision, minRevision, atTimeMs, start: key, end, reverse, keysOnly };
+  const limit = request.limit === 0 ? PAGE_RECORDS : Math.min(request.limit, PAGE_RECORDS);
+  const response = reads.scan({ ...scanRequest, limit, maxBytes: PAGE_BYTES }, options);
+  // Avoid awaiting a synchronous result: its records are valid only in this turn.
+  const { records, more, revision: shown } = response instanceof Promise ? await response : response;
+  const collector = new RangeCollector({ ...request, limit: 0, counted: false }, Number.POSITIVE_INFINITY);
+  for (const record of records) collector.add(record);
+  const last = more ? records.at(-1)?.key : undefined;
+  const rest = last && (reverse ? { key, end: new Uint8Array(last) } : { key: keyAfter(last), end });
+  return { revision: shown, seen: records.length, records: collector.finish().records, rest };
 }

@@ -8,8 +8,7 @@
  *
  * Invariant: an error in a consumer ends only its watch. It never reaches the applier, which delivers events.
  */
-
-import { isCorruptionError, KvError } from '../../../foundation/errors.ts';
+import { asError, isCorruptionError, KvError } from '../../../foundation/errors.ts';
 import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
 import { keyAfter, type ScanPage } from '../../../foundation/record.ts';
 import type { NodeConfig } from '../../../foundation/settings/config.ts';
@@ -22,7 +21,7 @@ import type { WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { StopReason } from '../../stop_reason.ts';
-import type { OpenWatch } from '../auth/auth_watches.ts';
+import type { AuthGate } from '../auth/auth_gate.ts';
 
 /** Maximum size of the historical events collected for one delivery. */
 const MAX_HISTORY_BYTES = 1024 * 1024;
@@ -32,7 +31,7 @@ const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
 export const TOTAL_QUEUE_FACTOR = 16;
 
-export interface WatchesOptions {
+interface WatchesOptions {
   readonly engine: Pick<Engine, 'versions'>;
   readonly stateMachine: StateMachine;
   readonly config: NodeConfig;
@@ -287,5 +286,62 @@ export class Watches {
 
   #yieldToIo(): Promise<void> {
     return new Promise((resolve) => this.#options.timers.afterIo(resolve));
+  }
+}
+
+/** A running watch, with what is needed to check its permission again. */
+interface OpenWatch {
+  readonly identity: Identity | undefined;
+  readonly start: Uint8Array;
+  readonly end: Uint8Array | undefined;
+  readonly sink: WatchSink;
+  readonly handle: WatchHandle;
+}
+
+/**
+ * Ends watches that have lost their permission. It wraps no watch, so delivering events costs nothing extra.
+ *
+ * Invariants:
+ * - A watch is cancelled before the command after the revocation is applied.
+ * - The client gets a denial only if it still holds after a read barrier. A lagging node may apply a
+ *   revocation that was undone long ago.
+ */
+export class AuthWatches {
+  readonly #gate: AuthGate;
+  readonly #barrier: () => Promise<void>;
+
+  /** @param barrier resolves when this node has applied every write that was acknowledged before the call */
+  constructor(gate: AuthGate, barrier: () => Promise<void>) {
+    this.#gate = gate;
+    this.#barrier = barrier;
+  }
+
+  /** Call it after every change of users, permissions or signing keys. */
+  endForbidden(watches: Iterable<OpenWatch>): void {
+    for (const watch of watches) {
+      try {
+        this.#check(watch);
+      } catch (error) {
+        if (!(error instanceof KvError)) throw error;
+        watch.handle.cancel();
+        void this.#endReason(watch).then((reason) => watch.sink.end(reason));
+      }
+    }
+  }
+
+  /** A watch outlives its token's expiry, but not its signing key, its user or its permission. */
+  #check({ identity, start, end }: OpenWatch): void {
+    this.#gate.checkKeys(identity && { ...identity, expiresAtMs: 0 }, start, end);
+  }
+
+  /** Returns the error for a watch that failed the local permission check. */
+  async #endReason(watch: OpenWatch): Promise<Error> {
+    try {
+      await this.#barrier();
+      this.#check(watch);
+    } catch (error) {
+      return asError(error);
+    }
+    return new KvError('UNAVAILABLE', 'this node was behind: watch on from another one');
   }
 }

@@ -1,3 +1,19 @@
+/** What a node does at its start when its tree or its log is damaged. */
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { AppliedState } from '../../foundation/record.ts';
+import { decodeConfiguration } from '../../raft/configuration.ts';
+import { type Configuration, ENTRY_CONFIGURATION } from '../../raft/types.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
+import type { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
+import { readManifest } from '../../storage/tables/format/manifest.ts';
+import { decodeNodeState, type NodeState } from '../node_state.ts';
+import { readAppliedStateBackup } from './applied_state_backup.ts';
+import type { Identity } from './identity.ts';
+
+const DAMAGED_TREE_PATTERN = /^tree\.damaged-(\d{1,6})$/;
+const PAGE_BYTES = 4 * 1024 * 1024;
+
 /**
  * Recovery for a node whose log and vote are intact, but whose LSM tree cannot be opened or ends before the
  * log starts.
@@ -14,23 +30,9 @@
  * Invariants:
  * - Nothing is modified unless the node can then start.
  * - After a crash at any point, the next start makes the same decision.
+ *
+ * Whether a directory entry is a damaged tree that was set aside.
  */
-import { isCorruptionError, KvError } from '../../foundation/errors.ts';
-import type { AppliedState } from '../../foundation/record.ts';
-import { decodeConfiguration } from '../../raft/configuration.ts';
-import { type Configuration, ENTRY_CONFIGURATION } from '../../raft/types.ts';
-import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
-import type { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
-import { readManifest } from '../../storage/tables/format/manifest.ts';
-import { decodeNodeState, type NodeState } from '../node_state.ts';
-import { readAppliedStateBackup } from './applied_state_backup.ts';
-import type { Identity } from './identity.ts';
-
-const DAMAGED_TREE_PATTERN = /^tree\.damaged-(\d{1,6})$/;
-const PAGE_BYTES = 4 * 1024 * 1024;
-
-/** Whether a directory entry is a damaged tree that was set aside. */
 export function isDamagedTreeName(name: string): boolean {
   return DAMAGED_TREE_PATTERN.test(name);
 }
@@ -103,7 +105,7 @@ function decodeKnownState({ index, term, state }: AppliedState): KnownState {
 }
 
 /** Returns the applied state from a tree's manifest, or undefined if the manifest is missing or corrupt. */
-export async function readTreeAppliedState(disk: Disk, path: string): Promise<AppliedState | undefined> {
+async function readTreeAppliedState(disk: Disk, path: string): Promise<AppliedState | undefined> {
   try {
     return (await readManifest(disk, path))?.applied;
   } catch (error) {
@@ -137,4 +139,65 @@ async function damagedTreeNumbers(disk: Disk, path: string): Promise<number[]> {
     if (error instanceof DiskError && error.code === 'NOT_FOUND') return [];
     throw error;
   }
+}
+
+/** Matches the names that salvage gives to corrupt log directories (salvage_log.ts). */
+export const DAMAGED_LOG_PATTERN = /^log\.damaged-(\d{1,6})$/;
+
+/**
+ * Builds the recovery advice for a Raft log that is corrupt or has lost durable data.
+ *
+ * Losing the log loses the node's term, vote and acknowledged entries. A cluster member must not resume as if
+ * it had them, because its peers may rely on them. A single node has no such obligations, but also no replica
+ * of its data.
+ *
+ * Whether this node has or had peers, judging by the files other than its log.
+ */
+export async function hasPeers(
+  disk: Disk,
+  path: string,
+  { configuration, nodeId }: Identity,
+): Promise<boolean> {
+  const configurations = [configuration];
+  for (const read of [
+    () => readTreeAppliedState(disk, `${path}/tree`),
+    () => readAppliedStateBackup(disk, path),
+  ]) {
+    try {
+      const applied = await read();
+      if (applied !== undefined) configurations.push(decodeNodeState(applied.state).configuration);
+    } catch {
+      // Ignore further damage, so that it does not mask the log error.
+    }
+  }
+  // An empty initial configuration means that the node joined an existing cluster.
+  if (configuration.members.length === 0) return true;
+  return configurations.some(({ members }) => members.some(({ id }) => id !== nodeId));
+}
+
+export function memberAdvice({ nodeId }: Identity): string {
+  return (
+    'the node no longer has all that it promised to its cluster, so it does not start. Put the file back as it was, or remove the node ' +
+    `(kvorum member remove ${nodeId}) and let it join again with an empty directory. If no other member is left, use kvorum recover`
+  );
+}
+
+/** Returns recovery advice to append to a log corruption message. */
+export async function logRecoveryAdvice(disk: Disk, path: string, identity: Identity): Promise<string> {
+  if (await hasPeers(disk, path, identity)) return memberAdvice(identity);
+  return (
+    'nobody else has what is missing. Put the file back as it was, or restore a snapshot into a new directory (kvorum restore), or go on with what can still be read ' +
+    `(kvorum check --salvage ${path})`
+  );
+}
+
+/** Returns a copy of a log error with recovery advice appended. */
+export async function withRecoveryAdvice(
+  error: KvError,
+  disk: Disk,
+  path: string,
+  identity: Identity,
+): Promise<KvError> {
+  const advice = await logRecoveryAdvice(disk, path, identity);
+  return new KvError(error.code, `${error.message}; ${advice}`, { cause: error, details: error.details });
 }

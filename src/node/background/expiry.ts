@@ -1,0 +1,222 @@
+/** The leader's proposals that delete expired keys and leases. */
+import { isCorruptionError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
+import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
+import type { Lease } from '../../kv/lease_table.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
+import type { StateMachine } from '../../kv/state_machine.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { StoreClock } from '../replication/store_clock.ts';
+
+const MAX_EXPIRED_PER_COMMAND = 1_000;
+const SCAN_BYTES = 1024 * 1024;
+
+export interface KeyExpiryOptions {
+  readonly engine: Engine;
+  readonly stateMachine: StateMachine;
+  readonly storeClock: StoreClock;
+  /**
+   * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
+   * keys.
+   */
+  readonly isSingleNode: () => boolean;
+  readonly propose: (command: Uint8Array) => Promise<CommandResult>;
+  readonly warn: (message: string, error: unknown) => void;
+}
+
+/**
+ * Proposes the deletion of expired keys while this node is leader.
+ *
+ * Invariants:
+ * - Only one round runs at a time.
+ * - Keys that apply skips, because they were rewritten or the clock went backwards, are rechecked in the next
+ *   round.
+ */
+export class KeyExpiry {
+  readonly #options: KeyExpiryOptions;
+  #round: Promise<void> | undefined;
+  /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
+  #expiredBeforeMs = 0;
+
+  constructor(options: KeyExpiryOptions) {
+    this.#options = options;
+  }
+
+  /** Starts a round or joins the running one. Resolves when it ends, even if some keys were not deleted. */
+  run(): Promise<void> {
+    this.#round ??= this.#expire()
+      .catch((error: unknown) => this.#options.warn('keys could not be expired; trying again', error))
+      .finally(() => {
+        this.#round = undefined;
+      });
+    return this.#round;
+  }
+
+  /** Like `run`, but covers every key that has expired by the time of this call. */
+  async expireAllDue(): Promise<void> {
+    // A running round may have started before some of those keys expired.
+    await this.#round;
+    await this.run();
+  }
+
+  async #expire(): Promise<void> {
+    // The CORRUPT alarm would reject every expire command.
+    if (this.#options.stateMachine.alarms.has('corrupt')) return;
+    const nowMs = this.#options.storeClock.nowMs();
+    for (let more = true; more; ) more = await this.#expireBatch(nowMs);
+  }
+
+  /** Returns the readable keys. Corrupt keys stay in the store and may be retried after a restart. */
+  async #readableKeys(keys: readonly Uint8Array[]): Promise<Uint8Array[]> {
+    const { engine, warn } = this.#options;
+    const readable: Uint8Array[] = [];
+    for (const key of keys) {
+      try {
+        await engine.checkReadable({ keys: [key], ranges: [] });
+        readable.push(key);
+      } catch (error) {
+        if (!isCorruptionError(error)) throw error;
+        warn('a key whose time has come is damaged, and stays', error);
+      }
+    }
+    return readable;
+  }
+
+  /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
+  async #expireBatch(nowMs: number): Promise<boolean> {
+    const { engine, stateMachine, propose, isSingleNode } = this.#options;
+    // Future writes expire after the store's current time, so no new expiry can precede this.
+    const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
+    const page = await engine.scan({
+      start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
+      end: dueKeysRange(nowMs).end,
+      revision: stateMachine.revision,
+      reverse: false,
+      limit: MAX_EXPIRED_PER_COMMAND,
+      maxBytes: SCAN_BYTES,
+      keysOnly: true,
+    });
+    const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
+    const keys = isSingleNode() ? await this.#readableKeys(due) : due;
+    if (keys.length > 0) {
+      const { type } = await propose(encodeCommand({ type: 'expire', keys }));
+      // An alarm was raised meanwhile. The keys are retried after it is cleared.
+      if (type === 'failed') return false;
+    }
+    if (page.more) return keys.length > 0 && stateMachine.timeMs >= nowMs;
+    this.#expiredBeforeMs = Math.max(this.#expiredBeforeMs, watermarkMs);
+    return false;
+  }
+}
+
+const MAX_LEASES_PER_ROUND = 1_000;
+/** Soft limit on keys deleted per round. The last lease may exceed it. */
+const MAX_KEYS_PER_ROUND = 10_000;
+
+export interface LeaseExpiryOptions extends KeyExpiryOptions {
+  readonly clock: Clock;
+  /**
+   * How long a new leader delays lease expiry, so that clients can reconnect and renew. An embedded store has
+   * no remote clients to wait for.
+   */
+  readonly graceMs: number;
+}
+
+/**
+ * Proposes the removal of expired leases while this node is leader.
+ *
+ * Apply rechecks expiry against the entry's timestamp, so a renewed lease never ends early. A new leader
+ * waits one election timeout first, so that clients can send renewals that failed without a leader. A lease
+ * therefore outlives its TTL by at most the leaderless period, one election timeout and one check interval.
+ *
+ * Invariants:
+ * - Only one round of proposals is in flight.
+ * - Each lease's keys are deleted at a separate revision, unless they were attached during the proposal.
+ */
+export class LeaseExpiry {
+  readonly #options: LeaseExpiryOptions;
+  #round: Promise<void> | undefined;
+  #term = 0;
+  #leaderSinceMs = 0;
+  /** Leases that are skipped because they have unreadable keys. */
+  readonly #damaged = new Set<bigint>();
+
+  constructor(options: LeaseExpiryOptions) {
+    this.#options = options;
+  }
+
+  /** Called several times a second on the leader. Resolves when each expired lease is removed or skipped. */
+  run(term: number): Promise<void> {
+    const { clock, graceMs, warn } = this.#options;
+    const nowMs = clock.monotonicMs();
+    if (term !== this.#term) {
+      this.#term = term;
+      this.#leaderSinceMs = nowMs;
+    }
+    if (this.#round === undefined && nowMs - this.#leaderSinceMs < graceMs) return Promise.resolve();
+    this.#round ??= this.#expire()
+      .catch((error: unknown) => warn('leases could not be ended; trying again', error))
+      .finally(() => {
+        this.#round = undefined;
+      });
+    return this.#round;
+  }
+
+  async #expire(): Promise<void> {
+    const { stateMachine, storeClock, propose } = this.#options;
+    const nowMs = storeClock.nowMs();
+    for (;;) {
+      const due = stateMachine.leases.due(nowMs, MAX_LEASES_PER_ROUND + this.#damaged.size);
+      const batch = await this.#selectBatch(due);
+      if (batch.length === 0) return;
+      await Promise.all(
+        commandsOf(batch).map((leases) => propose(encodeCommand({ type: 'leaseExpire', leases }))),
+      );
+      // Apply skipped some expired leases. Leave them for the next round.
+      if (batch.some((lease) => stateMachine.leases.get(lease.id) === lease && lease.expiresAtMs <= nowMs))
+        return;
+    }
+  }
+
+  async #selectBatch(due: readonly Lease[]): Promise<Lease[]> {
+    const batch: Lease[] = [];
+    let keys = 0;
+    for (const lease of due) {
+      if (keys >= MAX_KEYS_PER_ROUND) break;
+      if (!(await this.#readable(lease))) continue;
+      batch.push(lease);
+      keys += lease.keys;
+    }
+    return batch;
+  }
+
+  /** Whether a lease's keys are readable. A corrupt lease is not rechecked until the next restart. */
+  async #readable(lease: Lease): Promise<boolean> {
+    const { engine, stateMachine, isSingleNode, warn } = this.#options;
+    if (lease.keys === 0 || !isSingleNode()) return true;
+    if (this.#damaged.has(lease.id)) return false;
+    try {
+      const request = stateMachine.reads({ type: 'leaseExpire', leases: [lease.id] });
+      await engine.checkReadable(request);
+      return true;
+    } catch (error) {
+      if (!isCorruptionError(error)) throw error;
+      this.#damaged.add(lease.id);
+      warn('a lease whose time has come has a damaged key, and stays', error);
+      return false;
+    }
+  }
+}
+
+/** Groups lease IDs into commands: one per lease with keys, and one for all leases without keys. */
+function commandsOf(batch: readonly Lease[]): bigint[][] {
+  const commands: bigint[][] = [];
+  const keyless: bigint[] = [];
+  for (const { id, keys } of batch) {
+    if (keys === 0) keyless.push(id);
+    else commands.push([id]);
+  }
+  if (keyless.length > 0) commands.push(keyless);
+  return commands;
+}
