@@ -82,9 +82,12 @@ async function run(store: EmbeddedStore, options: StressOptions): Promise<Stress
   });
   const started = performance.now();
   const elapsedMs = (): number => performance.now() - started;
+  let getsAtLastKill = 0;
   const killer = setInterval(() => {
     const victim = store.readers[report.kills % store.readers.length]!;
-    if (!victim.running) return;
+    // On a busy machine, a thread can take longer to start than the interval, and would never read.
+    if (!victim.running || words[WORD.GETS] === getsAtLastKill) return;
+    getsAtLastKill = words[WORD.GETS]!;
     report.kills++;
     victim.terminate().catch(fail);
   }, options.killEveryMs);
