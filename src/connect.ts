@@ -1,9 +1,9 @@
 /** The public `connect`: opens a store on a cluster, using the real clock, timers and randomness. */
 
 import { type ConnectOptions, connectWith, type NatsConnectOptions } from './client/connect.ts';
+import { type KeyForm, wantsTextKeys } from './client/requests/key_range.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { CODEC, FLAG, TIMEOUT } from './client/requests/option_names.ts';
-import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
 import type { Codec, Store, Value } from './client/types/store_types.ts';
 import { isNatsName, parseEndpoints } from './foundation/address.ts';
 import { KvError } from './foundation/errors.ts';

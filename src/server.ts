@@ -16,9 +16,8 @@ import { StreamTransport } from '../transports/stream_transport.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { FLAG } from './client/requests/option_names.ts';
 import { KvError } from './foundation/errors.ts';
-import { BoundedWarnings } from './foundation/observability/bounded_warnings.ts';
 import type { Logger } from './foundation/observability/logger.ts';
-import { processWarnings } from './foundation/observability/process_warnings.ts';
+import { BoundedWarnings, processWarnings } from './foundation/observability/logger.ts';
 import { withTimerBoundary } from './foundation/observability/timer_boundary.ts';
 import type { Tracer } from './foundation/observability/tracing/tracer.ts';
 import { type Config, type ConfigInput, parseConfig } from './foundation/settings/config.ts';
@@ -61,9 +60,12 @@ import {
   peerWays,
 } from './wiring/server/peer_ways.ts';
 import { openProbes, type Probes } from './wiring/server/probes.ts';
-import { warnOfInsecurePorts } from './wiring/server/security/insecure_ports.ts';
-import { warnIfReadable } from './wiring/server/security/readable_directory.ts';
-import { openSecurity, type ServerSecurity } from './wiring/server/security/server_security.ts';
+import {
+  openSecurity,
+  type ServerSecurity,
+  warnIfReadable,
+  warnOfInsecurePorts,
+} from './wiring/server/security/server_security.ts';
 
 export interface ServerOptions {
   readonly path: string;

@@ -3,9 +3,9 @@
  * and logged.
  */
 
+import { addressLimitKey } from '../foundation/address.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { ByteStream } from '../foundation/streams/byte_stream.ts';
-import { addressLimitKey } from '../service/limits/address_limit_key.ts';
 
 /**
  * Limits the connections per remote address, so that one address cannot use them all. Streams without an

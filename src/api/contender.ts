@@ -4,9 +4,8 @@
  */
 
 import { LeaseKeeper } from '../client/locks/lease_keeper.ts';
-import { AcquireAttempt } from '../client/recipes/acquire_attempt.ts';
-import { type QueueEntry, queueOf } from '../client/recipes/lock_queue.ts';
-import type { RecipeStore } from '../client/recipes/recipe_store.ts';
+import type { RecipeStore } from '../client/recipes/lock_queue.ts';
+import { AcquireAttempt, type QueueEntry, queueOf } from '../client/recipes/lock_queue.ts';
 import { backoffOrThrow, WaitDeadline } from '../client/recipes/retry_backoff.ts';
 import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../foundation/errors.ts';

@@ -3,14 +3,11 @@
  *
  * Invariant: an id contains only characters that are safe in logs, headers and terminals.
  */
-import {
-  sampledContext,
-  TRACEPARENT,
-  TRACESTATE,
-} from '../foundation/observability/tracing/trace_context.ts';
+
 import type { TraceContext } from '../foundation/observability/tracing/tracer.ts';
+import { sampledContext, TRACEPARENT, TRACESTATE } from '../foundation/observability/tracing/tracer.ts';
 import type { Random } from '../foundation/ports.ts';
-import type { RequestContext } from '../service/request_context.ts';
+import type { RequestContext } from '../service/service.ts';
 
 export const REQUEST_ID = 'x-request-id';
 /** Accepts UUIDs and the id formats of proxies and cloud providers. */

@@ -16,9 +16,10 @@
  * - Addresses are served round-robin, each in FIFO order. A waiting read never blocks one that fits.
  * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory.
  */
+
+import { addressLimitKey } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
-import { addressLimitKey } from '../service/limits/address_limit_key.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
 
 /** A connection may always hold this much. */

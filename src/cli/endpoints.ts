@@ -11,7 +11,7 @@ import { connect, resolveTransport } from '../connect.ts';
 import { parseEndpoints } from '../foundation/address.ts';
 import { parseDurationMs } from '../foundation/durations.ts';
 import { KvError } from '../foundation/errors.ts';
-import { readSecretFile } from '../foundation/secret_file.ts';
+import { readSecretFile } from '../foundation/private_file.ts';
 import { realPorts } from '../real_ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { authorityFiles, clientFiles, holderFiles } from './certificates/folder_layout.ts';

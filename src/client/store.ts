@@ -6,21 +6,19 @@
  * - Options and limits are checked before anything is sent. A parameter named `extra` must be absent.
  * - A `sequential` read never returns state older than this store has already seen.
  */
-
 import { KvError } from '../foundation/errors.ts';
 import type { StoredRecord } from '../foundation/record.ts';
 import type { CommandResult, Operation } from '../kv/model/command.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
-import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';
+import type { GetRequest, GetResponse, ReadOptions } from '../wire/messages/messages.ts';
 import { AuthAdmin } from './auth_admin.ts';
 import { checkedCodec } from './codecs.ts';
 import { Counters } from './increment.ts';
-import type { ContenderDeps } from './locks/contender.ts';
+import type { ContenderDeps } from './locks/locks.ts';
 import { acquireLock, QueueElection } from './locks/locks.ts';
 import { MaintenanceAdmin } from './maintenance_admin.ts';
 import { withSignalAndTimeout } from './requests/call_options.ts';
-import { checkKey, storedKeyOf } from './requests/key_range.ts';
-import { KeyRequest } from './requests/key_request.ts';
+import { checkKey, storedKeyOf, textKey } from './requests/key_range.ts';
 import { type KnownOptions, withCheckedArguments, withDeferredError } from './requests/known_options.ts';
 import {
   BYTES,
@@ -32,20 +30,17 @@ import {
   keyOnlyEntryOf,
   putOperation,
   touchOperation,
+  unexpectedResult,
 } from './requests/operations.ts';
 import { AUTH_CALLS, LEASE_CALLS, MAINTENANCE_CALLS, OPTIONS } from './requests/option_names.ts';
 import { entriesOf, hasFilters, rangeRequest, readArguments, readOptionsOf } from './requests/ranges.ts';
-import { textKey } from './requests/text_keys.ts';
 import { txnBody, txnResponse } from './requests/txn_form.ts';
-import { unexpectedResult } from './requests/unexpected_result.ts';
 import { StoreCore, type StoreOptions } from './store_core.ts';
 import { LeaseClient } from './store_leases.ts';
 import { scanEntries, watchEvents } from './store_streams.ts';
 import type { StoreAuth } from './types/auth_types.ts';
-import type { StoreLeases } from './types/lease_types.ts';
-import type { ContendOptions, Election, Lock } from './types/lock_types.ts';
-import type { StoreMaintenance } from './types/maintenance_types.ts';
-import type { StoreSnapshot } from './types/snapshot_types.ts';
+import type { ContendOptions, Election, Lock, StoreLeases } from './types/lease_types.ts';
+import type { StoreMaintenance, StoreSnapshot } from './types/maintenance_types.ts';
 import type {
   BatchOperation,
   CallOptions,
@@ -388,4 +383,26 @@ function previousEntry<Out, K>(
   form: EntryCodec<never, Out, K>,
 ): KeyEntry<Out, K> | undefined {
   return previous === undefined ? undefined : entryOf(previous, form);
+}
+
+/**
+ * The request of a get.
+ *
+ * It is a class because V8 may decide, after a burst of calls in flight, to allocate all later objects of a
+ * literal in the old generation. Their garbage then causes several full collections a second.
+ */
+export class KeyRequest implements GetRequest {
+  readonly key: Uint8Array;
+  readonly level: ReadOptions['level'];
+  readonly minRevision: number;
+  readonly revision: number;
+  readonly atTimeMs: number | undefined;
+
+  constructor(key: Uint8Array, options: ReadOptions) {
+    this.key = key;
+    this.level = options.level;
+    this.minRevision = options.minRevision;
+    this.revision = options.revision;
+    this.atTimeMs = options.atTimeMs;
+  }
 }

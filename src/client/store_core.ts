@@ -16,7 +16,7 @@ import {
   writePlainPut,
 } from '../wire/commands/command_codec.ts';
 import type { Counters } from './increment.ts';
-import { KeyBuffer } from './requests/key_buffer.ts';
+import { KeyBuffer } from './requests/key_range.ts';
 import type { StoreLimits } from './requests/operations.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { Channel } from './types/channel.ts';

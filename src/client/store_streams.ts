@@ -7,12 +7,10 @@
  * - A watch starts at the revision of its call. Until it is iterated it holds only that number.
  * - A watch ends normally when its signal aborts or the store closes. Any other end throws.
  */
-
 import { KvError } from '../foundation/errors.ts';
 import { keyAfter, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
 import type { KvEvent } from '../kv/model/command.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
-import { PageItems } from './page_items.ts';
 import { keysOf } from './requests/key_range.ts';
 import { checkRevision, type StoreLimits } from './requests/operations.ts';
 import { readOptionsOf, type ScanPlan, scanPlan } from './requests/ranges.ts';
@@ -141,4 +139,77 @@ export function watchEvents<T>(
       if (!signal.aborted) throw error;
     }
   })();
+}
+
+/**
+ * Iterates over the items of a sequence of pages.
+ *
+ * It behaves like an async generator with two nested loops, but needs one promise for each item instead of
+ * three.
+ */
+export class PageItems<Item, T> implements AsyncGenerator<T, void, undefined> {
+  readonly #pages: AsyncGenerator<readonly Item[], void, undefined>;
+  readonly #convert: (item: Item) => T;
+  #page: readonly Item[] = [];
+  #at = 0;
+  /** Calls that have not settled yet. Later calls queue behind the last of them. */
+  #queuedCalls = 0;
+  #lastCall: Promise<unknown> = Promise.resolve();
+
+  constructor(pages: AsyncGenerator<readonly Item[], void, undefined>, convert: (item: Item) => T) {
+    this.#pages = pages;
+    this.#convert = convert;
+  }
+
+  next(): Promise<IteratorResult<T, void>> {
+    if (this.#queuedCalls > 0 || this.#at === this.#page.length) return this.#enqueue(this.#fetchAndTake);
+    return Promise.resolve(this.#take());
+  }
+
+  return(): Promise<IteratorResult<T, void>> {
+    return this.#enqueue(() => this.#end());
+  }
+
+  throw(error: unknown): Promise<IteratorResult<T, void>> {
+    return this.return().then(() => Promise.reject(error));
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return();
+  }
+
+  #take(): IteratorResult<T, void> | Promise<never> {
+    try {
+      return { done: false, value: this.#convert(this.#page[this.#at++]!) };
+    } catch (error) {
+      return this.#end().then(() => Promise.reject(error));
+    }
+  }
+
+  readonly #fetchAndTake = async (): Promise<IteratorResult<T, void>> => {
+    while (this.#at === this.#page.length) {
+      const step = await this.#pages.next();
+      if (step.done) return step;
+      this.#page = step.value;
+      this.#at = 0;
+    }
+    return this.#take();
+  };
+
+  async #end(): Promise<IteratorResult<T, void>> {
+    this.#at = this.#page.length;
+    await this.#pages.return();
+    return { done: true, value: undefined };
+  }
+
+  #enqueue(call: () => Promise<IteratorResult<T, void>>): Promise<IteratorResult<T, void>> {
+    const started = this.#queuedCalls++ === 0 ? call() : this.#lastCall.then(call, call);
+    const result = started.finally(() => this.#queuedCalls--);
+    this.#lastCall = result;
+    return result;
+  }
 }

@@ -1,13 +1,7 @@
-/**
- * Rejects a private key file that other users can read or modify. Every key reader calls this before opening
- * the file.
- *
- * A root-owned key may be group-readable if this process is in that group, as with Kubernetes secrets and
- * Debian's key files. Symlinks are followed, because Kubernetes mounts secrets as links. Nothing is checked
- * on Windows, which has no such modes.
- */
-import { statSync } from 'node:fs';
+/** Files that hold secrets: private keys, passwords and tokens. */
+import { readFileSync, statSync } from 'node:fs';
 import { KvError } from './errors.ts';
+import { decodeTextFile } from './text_file.ts';
 
 const OTHERS_ACCESS = 0o006;
 const GROUP_WRITE = 0o020;
@@ -26,7 +20,16 @@ export interface ProcessOwner {
   readonly gids: readonly number[];
 }
 
-/** @throws KvError CONFIG_INVALID, which names the file, its mode and the command that corrects it */
+/**
+ * Rejects a private key file that other users can read or modify. Every key reader calls this before opening
+ * the file.
+ *
+ * A root-owned key may be group-readable if this process is in that group, as with Kubernetes secrets and
+ * Debian's key files. Symlinks are followed, because Kubernetes mounts secrets as links. Nothing is checked
+ * on Windows, which has no such modes.
+ *
+ * @throws KvError CONFIG_INVALID, which names the file, its mode and the command that corrects it
+ */
 export function checkPrivateFile(path: string): void {
   const owner = processOwner();
   if (owner === undefined) return;
@@ -69,4 +72,24 @@ function accessOf(path: string): FileAccess {
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { file: path } });
   }
+}
+
+/** A pipe can be read only once per process, but callers read their file again for each login. */
+const readOnce = new Map<string, string>();
+
+/**
+ * Reads a password or token from a file, stripping any byte order mark and one trailing newline.
+ * @throws KvError CONFIG_INVALID, which names the file but never quotes its content
+ */
+export function readSecretFile(path: string): string {
+  let text: string;
+  try {
+    text = readOnce.get(path) ?? decodeTextFile(readFileSync(path));
+    if (/^\/dev\/(stdin$|fd\/)/.test(path) || statSync(path).isFIFO()) readOnce.set(path, text);
+  } catch (cause) {
+    throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { file: path } });
+  }
+  const secret = text.replace(/\n$/, '');
+  if (secret === '') throw new KvError('CONFIG_INVALID', `${path} is empty`, { details: { file: path } });
+  return secret;
 }

@@ -4,7 +4,7 @@
  * Invariants: every array starts at a multiple of eight; memory is never handed out twice. An array that
  * stays referenced keeps its whole block alive.
  */
-import { copyBytes } from './copy_bytes.ts';
+import { copyBytes } from './byte_views.ts';
 
 /** The block size for values that callers may retain for a long time. */
 export const VALUE_SLAB_BYTES = 32 * 1024;

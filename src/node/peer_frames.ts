@@ -2,8 +2,8 @@
 import type { Transport } from '../../transports/transport.ts';
 import { isPeerAddress } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
-import { BoundedWarnings } from '../foundation/observability/bounded_warnings.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
+import { BoundedWarnings } from '../foundation/observability/logger.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { wasRemoved } from '../raft/configuration.ts';

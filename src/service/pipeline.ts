@@ -11,17 +11,17 @@
  * - A call rejected by middleware does not reach the service.
  * - Without middleware, the service is returned unwrapped and has no overhead.
  */
-import { asError } from '../foundation/errors.ts';
+import { asError, KvError } from '../foundation/errors.ts';
 import type { Span } from '../foundation/observability/tracing/tracer.ts';
 import type { Clock } from '../foundation/ports.ts';
 import type { Command } from '../kv/model/command.ts';
+import { maxCommandItems } from '../wire/bytes/request_size.ts';
+import { decodeCommand } from '../wire/commands/command_codec.ts';
 import type { Caller } from './caller.ts';
 import { CALLS, type CallName, methodOf } from './calls.ts';
 import type { Identity } from './identity.ts';
-import type { RequestContext } from './request_context.ts';
-import type { CallOptions, Service } from './service.ts';
+import type { CallOptions, RequestContext, Service } from './service.ts';
 import type { WriteStages } from './write_stages.ts';
-import { tryDecodeCommand } from './written_command.ts';
 
 export interface ServiceCall {
   /** The service method name, such as `write`, `get`, `auth.authenticate` or `leases.keepAlive`. */
@@ -202,4 +202,23 @@ class Pipeline {
       }
     }
   }
+}
+
+/** Returns undefined for malformed bytes: the service rejects those with the reason. */
+function tryDecodeCommand(request: unknown, maxItems = maxCommandItems()): Command | undefined {
+  if (!(request instanceof Uint8Array)) return undefined;
+  try {
+    return decodeCommand(request, 0, request.length, maxItems);
+  } catch (error) {
+    if (error instanceof KvError) return undefined;
+    throw error;
+  }
+}
+
+/** Decodes only if the pipeline has not done so. */
+export function writtenCommand(call: {
+  readonly request: unknown;
+  readonly command?: Command | undefined;
+}): Command | undefined {
+  return call.command ?? tryDecodeCommand(call.request);
 }

@@ -6,8 +6,17 @@
  * `requestTimeoutMs`.
  */
 
+import { KvError } from '../foundation/errors.ts';
+import type { Span, TraceContext } from '../foundation/observability/tracing/tracer.ts';
 import type { MaybePromise } from '../foundation/record.ts';
-import type { Alarm, AlarmCommand, Command, CommandResult, QuotaLimits } from '../kv/model/command.ts';
+import type {
+  Alarm,
+  AlarmCommand,
+  Command,
+  CommandResult,
+  FailedResult,
+  QuotaLimits,
+} from '../kv/model/command.ts';
 import type { QuotaState } from '../kv/quotas.ts';
 import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
 import type { Lineage } from '../wire/messages/lineage.ts';
@@ -45,7 +54,6 @@ import type {
 } from '../wire/messages/messages.ts';
 import type { Caller } from './caller.ts';
 import type { Identity } from './identity.ts';
-import type { RequestContext } from './request_context.ts';
 import type { WriteStages } from './write_stages.ts';
 
 /** The memory budget for responses, shared by all clients. */
@@ -324,4 +332,23 @@ export interface Service {
    * none to clear.
    */
   changeAlarm(action: AlarmCommand['action'], alarm: Alarm, options?: CallOptions): Promise<AlarmsResponse>;
+}
+
+/**
+ * Per-request metadata: the request id and trace context. Allocated only for requests that have at least one
+ * of them.
+ */
+export interface RequestContext {
+  /** Appears in log lines about the request and in the `x-request-id` response header. */
+  readonly id?: string | undefined;
+  /** The sampled trace context that arrived with the request. */
+  readonly trace?: TraceContext | undefined;
+  /** The request's server span, once started. It is the parent of this node's other spans for the request. */
+  span?: Span | undefined;
+}
+
+/** Turns a command that the state machine rejected into an exception. */
+export function throwIfFailed(result: CommandResult): Exclude<CommandResult, FailedResult> {
+  if (result.type === 'failed') throw new KvError(result.code, result.message);
+  return result;
 }

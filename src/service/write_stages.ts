@@ -1,3 +1,6 @@
+/** The stages of a write on the leader, as log fields and as spans. */
+import type { Attributes, Span, Tracer } from '../foundation/observability/tracing/tracer.ts';
+
 /**
  * The times at which a write passed each stage on the leader, by its monotonic clock. 0 means that the stage
  * was not reached.
@@ -40,7 +43,7 @@ export interface Stage {
  * Returns a write's stages as consecutive intervals. Omits the log stage if the entry committed before the
  * local append finished, since the write did not wait for it.
  */
-export function stagesOf(stages: WriteStages, endedMs: number): readonly Stage[] {
+function stagesOf(stages: WriteStages, endedMs: number): readonly Stage[] {
   const { queuedMs, proposedMs, loggedMs, committedMs, appliedMs } = stages;
   const isLogWaitedFor = committedMs === 0 || (loggedMs !== 0 && loggedMs <= committedMs);
   const ends: readonly (readonly [Stage['name'], number])[] = [
@@ -67,4 +70,34 @@ export function stageTimes(stages: WriteStages, endedMs: number): Readonly<Recor
     Math.round(endMs - startMs),
   ]);
   return Object.fromEntries(stages.index === 0 ? times : [...times, ['index', stages.index]]);
+}
+
+/**
+ * Records the stages of a write as child spans of its call. The local log append and replication overlap in
+ * time.
+ *
+ * Omits stages that the write never reached. An unfinished stage ends at `endMs`.
+ */
+export function traceStages(
+  tracer: Tracer,
+  { context: parent }: Span,
+  stages: WriteStages,
+  endMs: number,
+  node: Attributes,
+): void {
+  const { queuedMs, proposedMs, loggedMs, committedMs, appliedMs, index, acknowledged = [] } = stages;
+  const attributes = index === 0 ? node : { ...node, 'kvorum.log.index': index };
+  const add = (name: string, startMs: number, untilMs: number, parentContext = parent): Span | undefined => {
+    const span = tracer.start(name, { kind: 'internal', parent: parentContext, startMs, attributes });
+    span?.end(undefined, untilMs === 0 ? endMs : untilMs);
+    return span;
+  };
+  add('wait for a log entry', queuedMs, proposedMs);
+  if (proposedMs === 0) return;
+  // Omit the local append if the followers formed a quorum without it and it has not finished.
+  if (loggedMs !== 0 || committedMs === 0) add('write the log', proposedMs, loggedMs);
+  const replication = add('replicate to a majority', proposedMs, committedMs);
+  for (const { node: id, atMs } of acknowledged)
+    add(`write the log of node ${id}`, proposedMs, atMs, replication?.context);
+  if (committedMs !== 0) add('apply', committedMs, appliedMs);
 }

@@ -5,7 +5,7 @@
 import * as assert from 'uvu/assert';
 import { ClientTraffic } from '../../src/api/client_traffic.ts';
 import type { ByteStream, ListenEvents } from '../../src/foundation/streams/byte_stream.ts';
-import { StreamEvents } from '../../src/foundation/streams/stream_events.ts';
+import { StreamEvents } from '../../src/foundation/streams/byte_stream.ts';
 import { test } from '../suite.ts';
 
 class CountingStream extends StreamEvents implements ByteStream {

@@ -2,8 +2,8 @@
 import { EventEmitter } from 'node:events';
 import * as assert from 'uvu/assert';
 import { ConnectionCounts } from '../../src/api/connection_limits.ts';
+import { addressLimitKey } from '../../src/foundation/address.ts';
 import type { ByteStream } from '../../src/foundation/streams/byte_stream.ts';
-import { addressLimitKey } from '../../src/service/limits/address_limit_key.ts';
 import { test } from '../suite.ts';
 
 function stream(remoteAddress: string | undefined): ByteStream & EventEmitter {

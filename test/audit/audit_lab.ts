@@ -1,7 +1,7 @@
 /** Test fixture: an audit log on an in-memory disk with a manual clock. */
 
-import type { AuditSettings } from '../../src/foundation/settings/audit_settings.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import type { AuditSettings } from '../../src/foundation/settings/config_schema.ts';
 import { AuditLog, type AuditLogOptions } from '../../src/security/audit/audit_log.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { RecordedLogger } from '../recorded_logger.ts';

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { ElectionLeader, Lock } from '../../src/client/types/lock_types.ts';
+import type { ElectionLeader, Lock } from '../../src/client/types/lease_types.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { text } from '../bytes.ts';
 import { ClusterLab, LAB_CONFIG } from '../node/cluster_lab.ts';

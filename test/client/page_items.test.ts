@@ -1,7 +1,7 @@
 /** PageItems behaves like the async generator that it replaces, for any sequence of calls. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { PageItems } from '../../src/client/page_items.ts';
+import { PageItems } from '../../src/client/store_streams.ts';
 import { test } from '../suite.ts';
 
 type Pages = AsyncGenerator<number[], void, undefined>;

@@ -1,6 +1,6 @@
 /** Pauses between the attempts of a call. */
 import * as assert from 'uvu/assert';
-import { retryPauseMs } from '../../src/client/retries/retry_pause.ts';
+import { retryPauseMs } from '../../src/client/retries/retry_policy.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 

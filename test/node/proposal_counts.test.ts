@@ -1,7 +1,6 @@
 /** Tests proposal metrics: each failure counts once, and a settled proposal no longer counts as pending. */
 import * as assert from 'uvu/assert';
-import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
-import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { BoundedWarnings, silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
 import { realPorts } from '../../src/real_ports.ts';

@@ -4,8 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
-import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { BoundedWarnings, silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';

@@ -5,8 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
-import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
-import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { BoundedWarnings, silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
 import { ReadBarrier } from '../../src/node/replication/read_barrier.ts';

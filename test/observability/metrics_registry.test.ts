@@ -8,8 +8,7 @@ import {
   Histogram,
   SYNC_BOUNDS,
 } from '../../src/foundation/observability/metrics/instruments.ts';
-import { MetricsRegistry } from '../../src/foundation/observability/metrics/registry.ts';
-import { prometheusText } from '../../src/foundation/observability/metrics/text_format.ts';
+import { MetricsRegistry, prometheusText } from '../../src/foundation/observability/metrics/registry.ts';
 import { test } from '../suite.ts';
 
 /** Returns the Prometheus text without the registry's own error counter. */

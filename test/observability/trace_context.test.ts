@@ -1,6 +1,6 @@
 /** Tests validation of the trace context in a request. */
 import * as assert from 'uvu/assert';
-import { sampledContext } from '../../src/foundation/observability/tracing/trace_context.ts';
+import { sampledContext } from '../../src/foundation/observability/tracing/tracer.ts';
 import { test } from '../suite.ts';
 
 const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736';

@@ -4,9 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { recipeStoreOf } from '../../src/api/contender.ts';
-import { AcquireAttempt } from '../../src/client/recipes/acquire_attempt.ts';
-import { queueOf } from '../../src/client/recipes/lock_queue.ts';
-import type { RecipeStore } from '../../src/client/recipes/recipe_store.ts';
+import type { RecipeStore } from '../../src/client/recipes/lock_queue.ts';
+import { AcquireAttempt, queueOf } from '../../src/client/recipes/lock_queue.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { TxnBody, TxnResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';

@@ -33,22 +33,16 @@ export const FOUNDATION = [
   'src/foundation/byte_views.ts',
   'src/foundation/is_object.ts',
   'src/foundation/slab.ts',
-  'src/foundation/copy_bytes.ts',
   'src/foundation/pending_map.ts',
   'src/foundation/turn_share.ts',
   'src/foundation/token_bucket.ts',
   'src/foundation/durations.ts',
   'src/foundation/text_file.ts',
   'src/foundation/private_file.ts',
-  'src/foundation/secret_file.ts',
   'src/foundation/schema_issues.ts',
 ] as const;
 
-const BYTE_STREAMS = [
-  'src/foundation/streams/byte_stream.ts',
-  'src/foundation/streams/net_streams.ts',
-  'src/foundation/streams/stream_events.ts',
-];
+const BYTE_STREAMS = ['src/foundation/streams/byte_stream.ts', 'src/foundation/streams/net_streams.ts'];
 /** Metric instruments for hot paths. */
 const INSTRUMENTS = 'src/foundation/observability/metrics/instruments.ts';
 /** The definition of keys. */
@@ -67,7 +61,7 @@ export const LAYERS: readonly Layer[] = [
   { name: 'pending map', paths: ['src/foundation/pending_map.ts'], mayImport: [], pure: true },
   { name: 'turn share', paths: ['src/foundation/turn_share.ts'], mayImport: ['src/foundation/ports.ts'] },
   { name: 'token bucket', paths: ['src/foundation/token_bucket.ts'], mayImport: [], pure: true },
-  { name: 'slab', paths: ['src/foundation/slab.ts', 'src/foundation/copy_bytes.ts'], mayImport: [] },
+  { name: 'slab', paths: ['src/foundation/slab.ts'], mayImport: ['src/foundation/byte_views.ts'] },
   { name: 'is object', paths: ['src/foundation/is_object.ts'], mayImport: [], pure: true },
   { name: 'byte views', paths: ['src/foundation/byte_views.ts'], mayImport: [], pure: true },
   { name: 'errors', paths: ['src/foundation/errors.ts'], mayImport: [], pure: true },
@@ -108,7 +102,6 @@ export const LAYERS: readonly Layer[] = [
   },
   { name: 'real ports', paths: ['src/real_ports.ts'], mayImport: ['src/foundation/ports.ts'] },
   { name: 'byte stream', paths: ['src/foundation/streams/byte_stream.ts'], mayImport: [] },
-  { name: 'stream events', paths: ['src/foundation/streams/stream_events.ts'], mayImport: [] },
   {
     name: 'net streams',
     paths: ['src/foundation/streams/net_streams.ts'],
@@ -116,14 +109,9 @@ export const LAYERS: readonly Layer[] = [
   },
   { name: 'saved text', paths: ['src/foundation/text_file.ts'], mayImport: [] },
   {
-    name: 'secret file',
-    paths: ['src/foundation/secret_file.ts'],
-    mayImport: ['src/foundation/errors.ts', 'src/foundation/text_file.ts'],
-  },
-  {
     name: 'private file',
     paths: ['src/foundation/private_file.ts'],
-    mayImport: ['src/foundation/errors.ts'],
+    mayImport: ['src/foundation/errors.ts', 'src/foundation/text_file.ts'],
   },
   {
     name: 'nats',
@@ -183,10 +171,10 @@ export const LAYERS: readonly Layer[] = [
     paths: ['src/security/audit/'],
     mayImport: [
       ...FOUNDATION,
-      'src/foundation/settings/audit_settings.ts',
+      'src/foundation/settings/config_schema.ts',
       'src/storage/disk/disk.ts',
       'src/wire/commands/actions.ts',
-      'src/service/written_command.ts',
+      'src/service/pipeline.ts',
       KEYSPACE,
     ],
     mayImportTypes: [

@@ -32,7 +32,7 @@ const TIME_AND_RANDOMNESS =
 
 /** Files that implement ports. The real disk is one, so it may use random names for temporary files. */
 const REAL_PORTS = new Set([
-  'src/foundation/observability/stderr_output.ts',
+  'src/foundation/observability/pino_logger.ts',
   'src/real_ports.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/directory_lock.ts',
@@ -72,7 +72,7 @@ const NOT_SIMULATED = [
   'src/foundation/nats/nats_options.ts',
   'src/foundation/streams/net_streams.ts',
   'src/foundation/observability/pino_logger.ts',
-  'src/foundation/observability/stderr_output.ts',
+  'src/foundation/observability/pino_logger.ts',
   'src/readers.ts',
   'src/real_ports.ts',
   'src/security/jwt/',

@@ -1,13 +1,13 @@
 /** Tests that the slow-call log reports the time per stage and the caller. */
 import * as assert from 'uvu/assert';
-import { BoundedWarnings } from '../../src/foundation/observability/bounded_warnings.ts';
+import { BoundedWarnings } from '../../src/foundation/observability/logger.ts';
 import { SlowWrites } from '../../src/node/replication/proposals.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { withMiddleware } from '../../src/service/pipeline.ts';
 import type { CallOptions } from '../../src/service/service.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
-import { SlowCalls } from '../../src/wiring/server/slow_calls.ts';
+import { SlowCalls } from '../../src/wiring/server/call_observers.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';

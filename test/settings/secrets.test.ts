@@ -9,11 +9,10 @@ import { settingsAsJson, settingsAsYaml } from '../../src/cli/config/format_sett
 import { knownSettings } from '../../src/cli/config/known_settings.ts';
 import { hideSecrets } from '../../src/cli/hidden_arguments.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { splitServers } from '../../src/foundation/nats/server_url.ts';
-import { readSecretFile } from '../../src/foundation/secret_file.ts';
+import { splitServers } from '../../src/foundation/nats/nats_options.ts';
+import { readSecretFile } from '../../src/foundation/private_file.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { SECTIONS } from '../../src/foundation/settings/config_schema.ts';
-import { secrecyOf } from '../../src/foundation/settings/secret_text.ts';
+import { SECTIONS, secrecyOf } from '../../src/foundation/settings/config_schema.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

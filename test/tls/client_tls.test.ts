@@ -7,7 +7,7 @@ import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
 import { environmentSettings } from '../../src/cli/config/environment.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { clientTlsMode } from '../../src/wiring/server/security/client_tls.ts';
-import { warnOfInsecurePorts } from '../../src/wiring/server/security/insecure_ports.ts';
+import { warnOfInsecurePorts } from '../../src/wiring/server/security/server_security.ts';
 import { failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';

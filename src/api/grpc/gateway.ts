@@ -6,12 +6,11 @@
  */
 import { KnownOptions } from '../../client/requests/known_options.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { PROMETHEUS_TYPE } from '../../foundation/observability/metrics/text_format.ts';
+import { PROMETHEUS_TYPE } from '../../foundation/observability/metrics/registry.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Alarm } from '../../kv/model/command.ts';
 import { type Caller, callerOf } from '../../service/caller.ts';
-import type { RequestContext } from '../../service/request_context.ts';
-import type { ResponseMemory, Service } from '../../service/service.ts';
+import type { RequestContext, ResponseMemory, Service } from '../../service/service.ts';
 import { measureJson } from '../../wire/bytes/request_size.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import type { HttpBodyStream, HttpHandler, HttpHead, HttpResponse } from '../http/exchange.ts';

@@ -7,8 +7,7 @@
 
 import { gunzipSync } from 'node:zlib';
 import type { Caller } from '../../service/caller.ts';
-import type { RequestContext } from '../../service/request_context.ts';
-import type { ResponseMemory } from '../../service/service.ts';
+import type { RequestContext, ResponseMemory } from '../../service/service.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';

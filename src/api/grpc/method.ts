@@ -6,8 +6,7 @@
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
-import type { RequestContext } from '../../service/request_context.ts';
-import type { ResponseMemory } from '../../service/service.ts';
+import type { RequestContext, ResponseMemory } from '../../service/service.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import type { LargeResponse } from './large_response.ts';
 import {

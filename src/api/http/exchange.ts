@@ -3,8 +3,7 @@
 import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
-import type { RequestContext } from '../../service/request_context.ts';
-import type { ResponseMemory } from '../../service/service.ts';
+import type { RequestContext, ResponseMemory } from '../../service/service.ts';
 import type { RequestBudget } from '../request_budget.ts';
 import type { RequestIds } from '../request_contexts.ts';
 import type { ResponseBudget } from '../response_budget.ts';

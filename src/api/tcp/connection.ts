@@ -14,8 +14,7 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import { type Caller, callerOf, type DoorName } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
-import type { RequestContext } from '../../service/request_context.ts';
-import type { CallOptions, Service } from '../../service/service.ts';
+import type { CallOptions, RequestContext, Service } from '../../service/service.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   type Hello,

@@ -9,8 +9,7 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
-import type { RequestContext } from '../../service/request_context.ts';
-import type { CallOptions, ResponseMemory, Service } from '../../service/service.ts';
+import type { CallOptions, RequestContext, ResponseMemory, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   writeMembers,

@@ -12,8 +12,7 @@
  * never blocks there.
  */
 import { threadId } from 'node:worker_threads';
-import { KeyBuffer } from '../../client/requests/key_buffer.ts';
-import { checkKey } from '../../client/requests/key_range.ts';
+import { checkKey, KeyBuffer } from '../../client/requests/key_range.ts';
 import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
 import { checkRevision, checkTtl, checkValue } from '../../client/requests/operations.ts';
 import { SCAN_VIEW, SELECTION, TIMEOUT } from '../../client/requests/option_names.ts';

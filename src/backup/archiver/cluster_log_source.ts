@@ -8,7 +8,7 @@
 import { plainCall } from '../../client/cluster/call.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { snapshotOfCluster } from '../../client/cluster/cluster_snapshot.ts';
-import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
+import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {

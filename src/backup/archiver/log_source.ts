@@ -1,5 +1,5 @@
 /** The interface through which the archiver reads from a cluster. */
-import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
+import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
 import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 

@@ -9,8 +9,14 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
-import { type Config, type ConfigInput, parseConfig } from '../../foundation/settings/config.ts';
-import { FORMER_SECTION, SECTION, withCurrentSections } from '../../foundation/settings/renamed_section.ts';
+import {
+  type Config,
+  type ConfigInput,
+  FORMER_SECTION,
+  parseConfig,
+  SECTION,
+  withCurrentSections,
+} from '../../foundation/settings/config.ts';
 import { processMemory } from '../../storage/process_memory.ts';
 import { parseAmount } from './amounts.ts';
 import { knownSettings } from './known_settings.ts';

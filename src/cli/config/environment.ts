@@ -7,7 +7,7 @@
  */
 
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
-import { FORMER_SECTION, SECTION } from '../../foundation/settings/renamed_section.ts';
+import { FORMER_SECTION, SECTION } from '../../foundation/settings/config.ts';
 import { knownSettings } from './known_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
 import { CLIENT_VARIABLES, CONFIG_VARIABLE, NODE_VARIABLES } from './variables.ts';

@@ -1,6 +1,6 @@
 /** Formats the effective settings and their sources as JSON, or as YAML that is a valid config file. */
 import { stringify } from 'yaml';
-import { redactSetting } from '../../foundation/settings/redacted_config.ts';
+import { redactSetting } from '../../foundation/settings/config.ts';
 import { formatAmount } from './amounts.ts';
 import type { EffectiveSettings } from './effective_settings.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';

@@ -9,7 +9,7 @@
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Command } from 'commander';
-import type { ContendOptions, Lock } from '../../client/types/lock_types.ts';
+import type { ContendOptions, Lock } from '../../client/types/lease_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';

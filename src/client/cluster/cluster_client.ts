@@ -17,8 +17,7 @@ import type { Welcome } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readLineage } from '../../wire/client/lineage_codec.ts';
 import { cancelled } from '../requests/call_options.ts';
-import { retryPauseMs } from '../retries/retry_pause.ts';
-import { isRetryableElsewhere, type RequestKind } from '../retries/retry_policy.ts';
+import { isRetryableElsewhere, type RequestKind, retryPauseMs } from '../retries/retry_policy.ts';
 import type { CallByName, ChannelOptions } from '../types/channel.ts';
 import {
   Call,

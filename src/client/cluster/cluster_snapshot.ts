@@ -14,7 +14,7 @@ import { readSnapshotHead } from '../../wire/client/client_maintenance_codec.ts'
 import type { SnapshotHead } from '../../wire/messages/maintenance_messages.ts';
 import { cancelled } from '../requests/call_options.ts';
 import type { ChannelOptions } from '../types/channel.ts';
-import type { StoreSnapshot } from '../types/snapshot_types.ts';
+import type { StoreSnapshot } from '../types/maintenance_types.ts';
 import type { RetryState } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import type { ConnectionStream } from './tcp_connection.ts';

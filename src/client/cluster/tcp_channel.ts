@@ -35,7 +35,7 @@ import type {
   WatchRequest,
 } from '../../wire/messages/messages.ts';
 import type { CallByName, Channel, ChannelOptions } from '../types/channel.ts';
-import type { StoreSnapshot } from '../types/snapshot_types.ts';
+import type { StoreSnapshot } from '../types/maintenance_types.ts';
 import type { CallRequest } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { snapshotOfCluster } from './cluster_snapshot.ts';

@@ -8,19 +8,29 @@
  * - With a response pending, a silent connection is dropped after `PING_AFTER_MS` + `PING_TIMEOUT_MS`.
  * - Attempt timeouts are suspended while a large frame is in transit in either direction.
  */
-
 import { KvError } from '../../foundation/errors.ts';
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream, Dial } from '../../foundation/streams/byte_stream.ts';
 import { dialTcp } from '../../foundation/streams/net_streams.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
-import { ByteReader } from '../../wire/bytes/varint.ts';
-import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client/client_codec.ts';
-import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client/client_frames.ts';
-import { decodeError } from '../../wire/error_codec.ts';
-import { closedError, connectionError, unreadableError } from './connection_errors.ts';
-import { type OutgoingRequest, writeRequest } from './request_frames.ts';
+import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
+import {
+  PROTOCOL_VERSION,
+  readWelcome,
+  type Welcome,
+  writeHello,
+  writeTrace,
+} from '../../wire/client/client_codec.ts';
+import {
+  beginFrame,
+  endFrame,
+  FRAME_HEADER_BYTES,
+  FrameReader,
+  OPCODE,
+} from '../../wire/client/client_frames.ts';
+import { asKvError, decodeError } from '../../wire/error_codec.ts';
 
 /** The client pings after this much silence while a response is pending. */
 const PING_AFTER_MS = 500;
@@ -39,7 +49,7 @@ const LARGE_FRAME_BYTES = 4 * 1024;
 /** The client rejects a node whose frame limit is lower. */
 const MIN_FRAME_BYTES = 1024;
 /** The largest frame that this client accepts. */
-export const CLIENT_MAX_FRAME_BYTES = 128 * 1024 * 1024;
+const CLIENT_MAX_FRAME_BYTES = 128 * 1024 * 1024;
 
 /** A request with a single response. */
 export interface ConnectionCall extends OutgoingRequest {
@@ -439,4 +449,64 @@ export class TcpConnection {
     // Let the owner retry the failed calls on another node.
     if (this.greeting !== undefined) this.options.progressed(this);
   }
+}
+
+export interface OutgoingRequest {
+  readonly opcode: number;
+  /** Set only if the request belongs to a sampled trace. */
+  readonly trace?: TraceContext | undefined;
+  write(writer: ByteWriter): void;
+}
+
+/**
+ * Encodes a request frame, preceded by a TRACE frame if the request is traced and the node supports tracing.
+ * @throws KvError REQUEST_TOO_LARGE if the request exceeds the node's frame limit. `out` is then unchanged.
+ */
+export function writeRequest(
+  out: ByteWriter,
+  request: OutgoingRequest,
+  requestId: number,
+  { limits, traces }: Welcome,
+): void {
+  const before = out.sizeBytes;
+  if (request.trace !== undefined && traces === true) {
+    const start = beginFrame(out, OPCODE.TRACE, requestId);
+    writeTrace(out, request.trace);
+    endFrame(out, start);
+  }
+  const start = beginFrame(out, request.opcode, requestId);
+  request.write(out);
+  const sizeBytes = endFrame(out, start) + FRAME_HEADER_BYTES;
+  const limitBytes = limits.maxFrameBytes;
+  if (sizeBytes <= limitBytes) return;
+  out.truncate(before);
+  const message = `request of ${sizeBytes} bytes, allowed: at most ${limitBytes}`;
+  throw new KvError('REQUEST_TOO_LARGE', message, { details: { sizeBytes, limitBytes } });
+}
+
+const USE_CLIENT_PORT = "connect to a node's client port (server.clientListen, 7400 by default)";
+
+/** Passes a KvError through, because some transports report a more specific error. */
+const connectionError = (cause: Error): KvError =>
+  cause instanceof KvError ? cause : new KvError('UNAVAILABLE', cause.message, { cause });
+
+/** A failure before the node's WELCOME often means a wrong port. */
+export function closedError(isGreeted: boolean): KvError {
+  const hint = isGreeted ? '' : ` before the handshake; if this is the peer port, ${USE_CLIENT_PORT}`;
+  return new KvError('UNAVAILABLE', `the node closed the connection${hint}`);
+}
+
+/**
+ * The error is retryable, because a proxy may answer in place of a node that is down.
+ * @param greeting The bytes that arrived in place of WELCOME, or undefined after the handshake.
+ */
+function unreadableError(error: unknown, greeting: Uint8Array | undefined): KvError {
+  const cause = asKvError(error);
+  if (greeting === undefined)
+    return new KvError('UNAVAILABLE', `the node sent what cannot be read: ${cause.message}`, { cause });
+  const problem =
+    String.fromCharCode(...greeting.subarray(0, 5)) === 'HTTP/'
+      ? "the port speaks HTTP (etcd's API, probes and metrics, or a proxy)"
+      : `the port does not speak Kvorum's protocol (${cause.message})`;
+  return new KvError('UNAVAILABLE', `${problem}: ${USE_CLIENT_PORT}`, { cause });
 }

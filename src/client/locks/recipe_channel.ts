@@ -8,9 +8,9 @@
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
-import type { RecipeStore } from '../recipes/recipe_store.ts';
+import type { RecipeStore } from '../recipes/lock_queue.ts';
 import { backoffOrThrow } from '../recipes/retry_backoff.ts';
-import { unexpectedResult } from '../requests/unexpected_result.ts';
+import { unexpectedResult } from '../requests/operations.ts';
 import type { LeaseSource } from '../store_leases.ts';
 import type { CallOptions } from '../types/store_types.ts';
 

@@ -12,11 +12,10 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../foundation/record.ts';
-import type { Compare, Operation, PutOp } from '../../kv/model/command.ts';
+import type { Compare, Operation, PutOp, TxnBody, TxnResult } from '../../kv/model/command.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
 import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
-import type { RangeRequest, RangeResponse } from '../../wire/messages/messages.ts';
-import type { RecipeStore } from './recipe_store.ts';
+import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 
 const SLASH = 0x2f;
 const NO_BYTES = new Uint8Array(0);
@@ -57,7 +56,7 @@ function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
 }
 
 /** Returns whether the key names its own lease. Clients of etcd spell the id in several ways. */
-export function isQueueEntry({ start }: LockQueue, { key, lease }: StoredRecord): boolean {
+function isQueueEntry({ start }: LockQueue, { key, lease }: StoredRecord): boolean {
   return namesLease(key.subarray(start.length), lease);
 }
 
@@ -107,7 +106,7 @@ export async function enqueue(
  * @returns a revision at which the entry existed
  * @throws KvError LEASE_EXPIRED if the entry was deleted in the meantime, or the signal's abort reason
  */
-export async function waitForTurn(
+async function waitForTurn(
   store: RecipeStore,
   queue: LockQueue,
   place: QueueEntry,
@@ -200,7 +199,7 @@ export async function setEntryValue(
  * Updates the value of an entry that was already queued with a different one.
  * @throws KvError LEASE_EXPIRED
  */
-export async function updateValue(
+async function updateValue(
   store: RecipeStore,
   place: QueueEntry,
   before: Uint8Array | undefined,
@@ -308,4 +307,128 @@ function leasedPut(key: Uint8Array, value: Uint8Array, lease: bigint): PutOp {
 
 function getOperation(key: Uint8Array): Operation {
   return { type: 'range', key, end: undefined, revision: 0, ...PLAIN_SELECTION, limit: 1 };
+}
+
+/**
+ * The store interface that the recipes use. The public client implements it over its channel, the gRPC door
+ * over the service.
+ */
+export interface RecipeStore {
+  /** @throws KvError, including when the state machine rejects the transaction */
+  txn(body: TxnBody): Promise<TxnResult>;
+  range(request: RangeRequest): Promise<RangeResponse>;
+  /** The iterator ends or throws when the signal aborts. Otherwise it ends only by throwing. */
+  watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchBatch>;
+  /** Called after a wait fails. Resolves when the recipe should retry, or rethrows the error to give up. */
+  waitBeforeRetry(error: unknown, signal: AbortSignal): Promise<void>;
+}
+
+/**
+ * One attempt to acquire a lock or win an election: joins the queue and waits until its entry is first.
+ *
+ * Invariant: a failed attempt is cleaned up with `leave`, which deletes the lease's key if this attempt may
+ * have created it. If the enqueue definitely failed, nothing is deleted, so an earlier entry of the same
+ * lease survives.
+ */
+export class AcquireAttempt {
+  readonly #queue: LockQueue;
+  readonly #lease: bigint;
+  #mayBeQueued = false;
+
+  constructor(queue: LockQueue, lease: bigint) {
+    this.#queue = queue;
+    this.#lease = lease;
+  }
+
+  /**
+   * Joins the queue and waits until the entry is first.
+   * @returns the queue entry, and a revision at which it existed
+   * @throws KvError LEASE_NOT_FOUND, LEASE_EXPIRED, the signal's abort reason, or any store error
+   */
+  async acquire(
+    store: RecipeStore,
+    value: Uint8Array,
+    signal: AbortSignal,
+  ): Promise<{ readonly place: QueueEntry; readonly revision: number }> {
+    checkSignal(signal);
+    const { place, before } = await this.#enqueue(store, value);
+    await updateValue(store, place, before, value);
+    const revision = await waitForTurn(store, this.#queue, place, signal);
+    // The caller may have cancelled during the last call.
+    checkSignal(signal);
+    return { place, revision };
+  }
+
+  /**
+   * Removes the queue entry after a failed attempt. `store` must not be bound to the attempt's abort signal.
+   * @throws KvError if the delete fails; the entry then expires with its lease
+   */
+  async leave(store: RecipeStore): Promise<void> {
+    if (this.#mayBeQueued) await dequeueLease(store, this.#queue, this.#lease);
+  }
+
+  async #enqueue(store: RecipeStore, value: Uint8Array): ReturnType<typeof enqueue> {
+    this.#mayBeQueued = true;
+    try {
+      return await enqueue(store, this.#queue, this.#lease, value);
+    } catch (error) {
+      this.#mayBeQueued = !(error instanceof KvError) || error.maybeApplied;
+      throw error;
+    }
+  }
+}
+
+/**
+ * Observes the successive leaders of an election.
+ *
+ * Invariants:
+ * - Leaders are yielded in create revision order, and each leader's values in mod revision order, without
+ *   duplicates.
+ * - No leader or value is skipped, unless a compaction overtakes the observer or a call fails.
+ *
+ * Yields the leader's record, initially and on every change, until the signal aborts.
+ * @param startRevision The revision of the first leader. 0 means the latest.
+ * @throws KvError
+ */
+export async function* observeLeader(
+  store: RecipeStore,
+  queue: LockQueue,
+  signal: AbortSignal,
+  startRevision = 0,
+): AsyncGenerator<StoredRecord, void, undefined> {
+  let last: StoredRecord | undefined;
+  for (let at = startRevision; !signal.aborted; ) {
+    try {
+      const { record, revision } = await readQueueHead(store, queue, at);
+      if (
+        record !== undefined &&
+        !(record.createRevision === last?.createRevision && record.modRevision <= last.modRevision)
+      ) {
+        last = record;
+        yield record;
+      }
+      // Watch the leader's key, or the whole queue while there is no leader.
+      const keys = record === undefined ? queue : { start: record.key, end: keyAfter(record.key) };
+      const batches = store.watch({ ...keys, fromRevision: revision + 1, prevKv: false }, signal);
+      changes: for await (const { events } of batches) {
+        for (const { type, record: next } of events) {
+          const isEntry = type === 'put' && isQueueEntry(queue, next);
+          if (record === undefined ? isEntry : !isEntry) {
+            at = next.modRevision;
+            break changes;
+          }
+          if (record === undefined) continue;
+          last = next;
+          yield next;
+        }
+      }
+      checkSignal(signal);
+    } catch (error) {
+      if (signal.aborted) return;
+      at = 0;
+      // If the revision was compacted, read the current leader again without a backoff.
+      if (!(error instanceof KvError && error.code === 'COMPACTED'))
+        await store.waitBeforeRetry(error, signal);
+    }
+  }
 }

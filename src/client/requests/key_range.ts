@@ -1,5 +1,6 @@
 /**
- * Converts callers' keys and bounds to stored keys and half-open ranges.
+ * Converts callers' keys and bounds to stored keys and half-open ranges, and stored keys back to strings for
+ * stores opened with `keys: 'utf8'`.
  *
  * Invariants:
  * - Results lie within the user key space and the size limits. Invalid input throws a descriptive KvError.
@@ -7,7 +8,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { keyAfter } from '../../foundation/record.ts';
-import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
+import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
 import type { Key, KeyBounds, KeySelection } from '../types/store_types.ts';
 
 export interface StoredRange {
@@ -144,4 +145,63 @@ export function keysOf(selection: KeySelection, maxKeyBytes: number): SelectedKe
 export function selectedRange(selection: KeySelection, maxKeyBytes: number): StoredRange | undefined {
   const keys = keysOf(selection, maxKeyBytes);
   return keys === undefined ? undefined : { start: keys.key, end: keys.end ?? keyAfter(keys.key) };
+}
+
+/** Longer keys get a newly allocated buffer. */
+const MAX_KEY_UNITS = 128;
+const MAX_BYTES_PER_UNIT = 3;
+const BUFFER_BYTES = 1 + MAX_KEY_UNITS * MAX_BYTES_PER_UNIT;
+
+/** Builds stored keys in one reused buffer, because most reads finish within the call. */
+export class KeyBuffer {
+  #bytes = Buffer.alloc(BUFFER_BYTES, SPACE_USER);
+  #viewsByLength: (Uint8Array | undefined)[] = new Array(BUFFER_BYTES);
+
+  /** Leaves the last key to a read that is still pending. Later keys get a new buffer. */
+  detach(): void {
+    this.#bytes = Buffer.allocUnsafe(BUFFER_BYTES).fill(SPACE_USER);
+    this.#viewsByLength = new Array(BUFFER_BYTES);
+  }
+
+  /** Like `storedKeyOf`, but the next call overwrites the result, unless `detach` comes first. */
+  storedKey(key: Key, maxKeyBytes: number): Uint8Array {
+    checkKey(key, maxKeyBytes);
+    let { length } = key;
+    if (length > MAX_KEY_UNITS) return storedKeyOf(key, maxKeyBytes);
+    const bytes = this.#bytes;
+    if (typeof key === 'string') length = bytes.utf8Write(key, 1, bytes.length - 1);
+    else bytes.set(key, 1);
+    this.#viewsByLength[length] ??= new Uint8Array(bytes.buffer, bytes.byteOffset, length + 1);
+    return this.#viewsByLength[length]!;
+  }
+}
+
+export interface KeyForm {
+  /** Set to `'utf8'` to receive keys as strings. By default they are bytes. */
+  readonly keys?: 'utf8' | undefined;
+}
+
+/** The character that decoders substitute for invalid UTF-8. */
+const REPLACEMENT = '\ufffd';
+
+/**
+ * Returns whether keys should be decoded to strings.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function wantsTextKeys({ keys }: KeyForm): boolean {
+  if (keys === undefined) return false;
+  if (keys === 'utf8') return true;
+  throw new KvError('INVALID_ARGUMENT', `keys is ${JSON.stringify(keys)}, allowed: "utf8"`);
+}
+
+/** @throws KvError UNSUPPORTED if the key is not valid UTF-8, because decoding would yield a different key */
+export function textKey(stored: Uint8Array): string {
+  const key = userKey(stored);
+  const bytes = Buffer.from(key.buffer, key.byteOffset, key.length);
+  const text = bytes.toString('utf8');
+  if (!text.includes(REPLACEMENT) || bytes.equals(Buffer.from(text))) return text;
+  throw new KvError(
+    'UNSUPPORTED',
+    `the key with the bytes ${bytes.toString('hex')} is no text: read it with a store whose keys are bytes`,
+  );
 }

@@ -8,7 +8,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
-import type { DeleteOp, Operation, PutOp, TouchOp } from '../../kv/model/command.ts';
+import type { CommandResult, DeleteOp, Operation, PutOp, TouchOp } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
 import type { BatchOperation, Key, KeyEntry, PutOptions, Value } from '../types/store_types.ts';
@@ -240,4 +240,10 @@ export function keyOnlyEntryOf<K>(
     expiresAtMs: record.expiresAtMs === 0 ? undefined : record.expiresAtMs,
     lease: record.lease === 0n ? undefined : record.lease,
   };
+}
+
+/** Turns a failed result, or a result of the wrong type, into an error. */
+export function unexpectedResult(result: CommandResult): KvError {
+  if (result.type === 'failed') return new KvError(result.code, result.message);
+  return new KvError('PROTOCOL', `unexpected result '${result.type}'`, { maybeApplied: true });
 }

@@ -3,8 +3,7 @@
  * call's options, so a new option or method does not compile without its entry.
  */
 import type { GrantKeys, StoreAuth } from '../types/auth_types.ts';
-import type { GrantOptions, StoreLeases } from '../types/lease_types.ts';
-import type { ContendOptions } from '../types/lock_types.ts';
+import type { ContendOptions, GrantOptions, StoreLeases } from '../types/lease_types.ts';
 import type { QuotaSettings, StoreAlarm, StoreMaintenance } from '../types/maintenance_types.ts';
 import type {
   BatchOperation,

@@ -1,4 +1,4 @@
-/** Decides which errors another node, or the same node a little later, may not repeat. */
+/** Decides which errors a client retries, on another node or a little later, and how long it waits first. */
 import type { ErrorCode, KvError } from '../../foundation/errors.ts';
 
 const NODE_ERRORS: readonly ErrorCode[] = ['UNAVAILABLE', 'CLOSED', 'OVERLOADED', 'AUTH_STALE'];
@@ -16,4 +16,26 @@ export type RequestKind = keyof typeof RETRYABLE_ELSEWHERE;
 
 export function isRetryableElsewhere({ code }: KvError, kind: RequestKind): boolean {
   return RETRYABLE_ELSEWHERE[kind].includes(code);
+}
+
+const FIRST_PAUSE_MS = 25;
+const MAX_PAUSE_MS = 400;
+/** The errors that calls see while the cluster is electing a new leader. */
+const ELECTION_ERRORS: ReadonlySet<string> = new Set(['NOT_LEADER', 'NO_LEADER', 'UNAVAILABLE', 'CLOSED']);
+/** This many attempts outlast an election. Further failures indicate an outage. */
+const ELECTION_ATTEMPTS = 16;
+
+/**
+ * Computes the backoff before a call's next attempt.
+ *
+ * Invariants:
+ * - Delays are jittered, so clients that fail together do not retry together.
+ * - Delays stay short during a possible election, which takes under a second. They grow if a node is
+ *   overloaded or an outage persists.
+ *
+ * @param attempts The number of attempts so far, at least 1.
+ */
+export function retryPauseMs({ code }: KvError, attempts: number, random: () => number): number {
+  const doublings = ELECTION_ERRORS.has(code) ? Math.max(1, attempts - ELECTION_ATTEMPTS) : attempts;
+  return Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(doublings, 8)) * random();
 }

@@ -21,7 +21,7 @@ import type { CommandResult, WriteId } from '../../kv/model/command.ts';
 import { encodeCommand, hasEmptyWriteId, withWriteId } from '../../wire/commands/command_codec.ts';
 import { wrapChannel } from '../channel_wrappers.ts';
 import { cancelled, GRACE_MS, onAbort } from '../requests/call_options.ts';
-import { unexpectedResult } from '../requests/unexpected_result.ts';
+import { unexpectedResult } from '../requests/operations.ts';
 import type { Channel, ChannelOptions } from '../types/channel.ts';
 
 const DEFAULT_TIMEOUT_MS = 5_000;

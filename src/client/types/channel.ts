@@ -18,7 +18,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../wire/messages/messages.ts';
-import type { StoreSnapshot } from './snapshot_types.ts';
+import type { StoreSnapshot } from './maintenance_types.ts';
 
 export interface ChannelOptions {
   readonly timeoutMs?: number | undefined;

@@ -1,4 +1,9 @@
-/** Public API types for leases. Lease ids are non-zero signed 64-bit integers. */
+/**
+ * Public API types for leases, and for the locks and elections that rest on them.
+ *
+ * Lease ids are non-zero signed 64-bit integers. Locks and elections use etcd's key layout, so they
+ * interoperate with `etcdctl lock` and `etcdctl elect`.
+ */
 import type { CallOptions } from './call_types.ts';
 
 export interface Lease {
@@ -52,4 +57,81 @@ export interface StoreLeases {
   ): Promise<LeaseTimes | undefined>;
   /** Returns all lease ids in the order they were granted. */
   list(options?: CallOptions): Promise<bigint[]>;
+}
+
+export interface ContendOptions {
+  /**
+   * How long the lock or leadership survives if this process dies. Defaults to one minute. Must equal the TTL
+   * of `lease` if both are set.
+   */
+  readonly ttlMs?: number | undefined;
+  /**
+   * Uses this lease instead of granting a new one. Several locks may share it, and it outlives them. One
+   * lease can hold a given name only once.
+   */
+  readonly lease?: KeptLease | undefined;
+  /** The total time to wait before failing with TIMEOUT. Unlimited by default. */
+  readonly timeoutMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A lock or leadership that is held until it is released or lost. */
+export interface Held extends AsyncDisposable {
+  /** The holder's key, `NAME/LEASE`, with the lease id in hexadecimal. */
+  readonly key: Uint8Array;
+  /** The fencing token, which is greater than that of every previous holder. */
+  readonly fence: number;
+  readonly lease: bigint;
+  /**
+   * Aborts with a KvError when ownership is lost: the key was deleted, or the lease has ended or may have.
+   * This happens no later than the store expires the lease. A voluntary release does not abort the signal.
+   */
+  readonly signal: AbortSignal;
+  /** A condition for a transaction's `compare` that is true only while this holder has ownership. */
+  readonly held: { readonly key: Uint8Array; readonly createRevision: number };
+}
+
+export interface Lock extends Held {
+  /**
+   * Releases the lock to the client that has waited longest. Has no effect if the lock is already lost or
+   * released.
+   */
+  release(options?: CallOptions): Promise<void>;
+}
+
+/** Leadership of an election, held until the leader resigns or loses it. */
+export interface Leadership<In> extends Held {
+  /**
+   * Publishes a new value to observers.
+   * @throws KvError NOT_ELECTED if leadership was lost
+   */
+  proclaim(value: In, options?: CallOptions): Promise<void>;
+  /** Gives up leadership, like `release` on a lock. */
+  resign(options?: CallOptions): Promise<void>;
+}
+
+export interface ElectionLeader<Out> {
+  readonly key: Uint8Array;
+  /** The value that the leader last published. */
+  readonly value: Out;
+  /** The leader's fencing token. */
+  readonly fence: number;
+  /** The revision at which `value` was published. */
+  readonly revision: number;
+  readonly lease: bigint;
+}
+
+export interface Election<In, Out> {
+  /**
+   * Resolves once this candidate becomes the leader.
+   * @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED
+   */
+  campaign(value: In, options?: ContendOptions): Promise<Leadership<In>>;
+  /** Returns the current leader, or undefined if there is none. */
+  leader(options?: CallOptions): Promise<ElectionLeader<Out> | undefined>;
+  /**
+   * Yields the leader at the time of this call, then each change of leader or value. Past leaders may be
+   * skipped after a compaction or an outage. Ends when the signal aborts or the store closes.
+   */
+  observe(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<ElectionLeader<Out>>;
 }

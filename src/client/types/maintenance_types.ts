@@ -1,4 +1,4 @@
-/** Public API types for store maintenance: compaction, hashes, alarms and quotas. See docs/upkeep.md. */
+/** Public API types for maintenance: compaction, hashes, alarms, quotas and snapshots (docs/upkeep.md). */
 import type { AlarmType } from '../../kv/model/command.ts';
 import type { CallOptions } from './call_types.ts';
 
@@ -119,3 +119,15 @@ export interface StoreMaintenance {
 
 /** @deprecated Use `StoreMaintenance`. */
 export type StoreUpkeep = StoreMaintenance;
+
+/**
+ * A streamed snapshot of the whole store at one revision. Save it to a file for `kvorum restore`
+ * (docs/formats/snapshot.md).
+ */
+export interface StoreSnapshot {
+  readonly revision: number;
+  /** The total size of all chunks. */
+  readonly sizeBytes: number;
+  /** Must be iterated once, to the end. Throws if the snapshot is incomplete. */
+  readonly chunks: AsyncIterable<Uint8Array>;
+}

@@ -8,10 +8,8 @@
 import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { CallOptions } from './call_types.ts';
-import type { StoreLeases } from './lease_types.ts';
-import type { ContendOptions, Election, Lock } from './lock_types.ts';
-import type { StoreMaintenance } from './maintenance_types.ts';
-import type { StoreSnapshot } from './snapshot_types.ts';
+import type { ContendOptions, Election, Lock, StoreLeases } from './lease_types.ts';
+import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 
 export type { CallOptions };
 export type Key = string | Uint8Array;

@@ -11,7 +11,7 @@
  */
 import { KvError } from '../errors.ts';
 import type { Timers } from '../ports.ts';
-import { StreamEvents } from '../streams/stream_events.ts';
+import { StreamEvents } from '../streams/byte_stream.ts';
 import {
   allocDataPacket,
   DATA,

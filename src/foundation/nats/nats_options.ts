@@ -3,8 +3,7 @@ import { isIP, type Socket } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity } from 'node:tls';
 import type { Auth, NatsConnection, NodeConnectionOptions, TlsOptions } from '@nats-io/transport-node';
 import { isObject } from '../is_object.ts';
-import { readSecretFile } from '../secret_file.ts';
-import { isTlsUrl, type ServerCredentials, splitServers } from './server_url.ts';
+import { readSecretFile } from '../private_file.ts';
 
 export interface NatsOptions {
   /**
@@ -133,4 +132,53 @@ function loginOf(library: Library, options: NatsOptions, inUrls: ServerCredentia
     authToken && { auth_token: authToken },
     user && { user, pass: passwordFile === undefined ? password : readSecretFile(passwordFile) },
   );
+}
+
+export interface ServerCredentials {
+  readonly user?: string | undefined;
+  readonly password?: string | undefined;
+  readonly token?: string | undefined;
+}
+
+const WITH_CREDENTIALS = /^([a-z][\w+.-]*:\/\/)?(.*)@([^@]*)$/is;
+
+/**
+ * Parses NATS server URLs, such as `nats://USER:PASSWORD@HOST:PORT` or `nats://TOKEN@HOST:PORT`.
+ *
+ * The client library ignores credentials in URLs and would leak them in its error messages.
+ *
+ * Returns the URLs without credentials, and the first credentials found. A client uses the same credentials
+ * for all servers.
+ */
+export function splitServers(urls: readonly string[]): {
+  readonly servers: string[];
+  readonly credentials: ServerCredentials;
+} {
+  const parts = urls.map((server) => WITH_CREDENTIALS.exec(server.trim()));
+  const found = parts.find((part) => part !== null)?.[2];
+  return {
+    servers: urls.map((server, at) => {
+      const part = parts[at];
+      return part == null ? server : `${part[1] ?? ''}${part[3]}`;
+    }),
+    credentials: found === undefined ? {} : parseCredentials(found),
+  };
+}
+
+/** The client library ignores the scheme. */
+const isTlsUrl = (server: string): boolean => /^\s*tls:\/\//i.test(server);
+
+function parseCredentials(text: string): ServerCredentials {
+  const colon = text.indexOf(':');
+  if (colon < 0) return { token: percentDecode(text) };
+  return { user: percentDecode(text.slice(0, colon)), password: percentDecode(text.slice(colon + 1)) };
+}
+
+function percentDecode(text: string): string {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    // Text with a bare `%` is not percent-encoded, so use it as is.
+    return text;
+  }
 }

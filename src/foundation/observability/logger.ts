@@ -2,6 +2,9 @@
  * The structured logging interface: one machine-readable line per event. pino_logger.ts has the production
  * implementation.
  */
+import { isError } from '../errors.ts';
+import type { Clock } from '../ports.ts';
+
 export type LogFields = Readonly<Record<string, unknown>>;
 
 export interface Logger {
@@ -14,3 +17,55 @@ export interface Logger {
 const noop = (): void => undefined;
 
 export const silentLogger: Logger = { debug: noop, info: noop, warn: noop, error: noop };
+
+/** The default logger of `open` and `startServer`: it reports only errors, as process warnings. */
+export const processWarnings: Logger = {
+  ...silentLogger,
+  error(message, facts) {
+    const error = facts?.['error'];
+    process.emitWarning(isError(error) ? `${message}: ${error.message}` : message, 'KvorumWarning');
+  },
+};
+
+const MAX_LINES = 20;
+const PERIOD_MS = 60_000;
+
+/**
+ * Rate-limits warnings that remote parties can trigger at will, such as by connecting, so that they cannot
+ * fill the disk with log output.
+ *
+ * Invariant: at most `MAX_LINES` are logged per `PERIOD_MS`. The next logged line reports how many were
+ * suppressed.
+ */
+export class BoundedWarnings {
+  readonly #logger: Logger;
+  readonly #clock: Clock;
+  readonly #level: 'warn' | 'error';
+  #periodStartMs = Number.NEGATIVE_INFINITY;
+  #lines = 0;
+  #omitted = 0;
+
+  constructor(logger: Logger, clock: Clock, level: 'warn' | 'error' = 'warn') {
+    this.#logger = logger;
+    this.#clock = clock;
+    this.#level = level;
+  }
+
+  warn(message: string, facts: LogFields): void {
+    const nowMs = this.#clock.monotonicMs();
+    if (nowMs - this.#periodStartMs >= PERIOD_MS) {
+      this.#periodStartMs = nowMs;
+      this.#lines = 0;
+    }
+    if (this.#lines >= MAX_LINES) {
+      this.#omitted++;
+      return;
+    }
+    this.#lines++;
+    this.#logger[this.#level](
+      message,
+      this.#omitted === 0 ? facts : { ...facts, linesOmitted: this.#omitted },
+    );
+    this.#omitted = 0;
+  }
+}

@@ -1,11 +1,13 @@
 /** A pino-based logger that writes JSON or human-readable text to stderr. Both formats redact secrets. */
+
+import { write, writeSync } from 'node:fs';
+import { performance } from 'node:perf_hooks';
 import type { DestinationStream } from 'pino';
 import { isError, KvError } from '../errors.ts';
 import type { Config, NodeConfig } from '../settings/config.ts';
 import { loadPino } from './load_pino.ts';
 import type { LogFields, Logger } from './logger.ts';
 import { redactText, redactValue } from './redaction.ts';
-import { StderrOutput } from './stderr_output.ts';
 import { escapeJson, formatTextLine } from './text_lines.ts';
 
 export interface LogOptions {
@@ -76,4 +78,92 @@ function serializeFields(fields: LogFields = {}): Record<string, unknown> {
     else out[name] = value;
   }
   return redactValue(out) as Record<string, unknown>;
+}
+
+const STDERR = 2;
+const MAX_QUEUED_BYTES = 4 * 1024 * 1024;
+/** A pipe never interleaves a write of up to this size with those of other processes. */
+const BATCH_BYTES = 4096;
+const RETRY_MS = 20;
+const EXIT_WAIT_MS = 2_000;
+
+const isFull = (error: unknown): boolean => ['EAGAIN', 'EBUSY'].includes(Object(error).code);
+
+/**
+ * Writes log lines to stderr without waiting for the reader.
+ *
+ * Invariant: a stalled reader, a full disk or a closed terminal loses lines, and nothing else. It never
+ * blocks or ends the process, and delays its exit by at most `EXIT_WAIT_MS`. pino's own destination has no
+ * such bound: it throws on write errors, and retries them forever at exit.
+ */
+class StderrOutput {
+  /** Lines lost since the last one that was queued. */
+  linesDropped = 0;
+  /** Holds whole lines, except that the first may be partly written. */
+  readonly #queue: Buffer[] = [];
+  #queuedBytes = 0;
+  #writing = false;
+  #exitDeadlineMs: number | undefined;
+
+  constructor() {
+    process.on('exit', () => this.#flushAtExit());
+  }
+
+  get isTTY(): boolean {
+    return process.stderr.isTTY;
+  }
+
+  write(line: string): void {
+    if (this.#queuedBytes > MAX_QUEUED_BYTES) {
+      this.linesDropped++;
+      return;
+    }
+    this.linesDropped = 0;
+    const bytes = Buffer.from(line);
+    this.#queue.push(bytes);
+    this.#queuedBytes += bytes.length;
+    // Node.js sets `_exiting` before it runs `exit` handlers. Asynchronous writes no longer complete then.
+    if (Reflect.get(process, '_exiting') === true) this.#flushAtExit();
+    else if (!this.#writing) this.#writeNext();
+  }
+
+  #writeNext(): void {
+    this.#writing = this.#queue.length > 0;
+    if (!this.#writing) return;
+    const batch = this.#takeBatch();
+    write(STDERR, batch, (error, written) => {
+      if (error === null || isFull(error)) this.#putBack(batch.subarray(error === null ? written : 0));
+      else this.linesDropped += batch.toString().split('\n').length - 1;
+      if (isFull(error)) setTimeout(() => this.#writeNext(), RETRY_MS).unref();
+      else this.#writeNext();
+    });
+  }
+
+  #flushAtExit(): void {
+    this.#exitDeadlineMs ??= performance.now() + EXIT_WAIT_MS;
+    while (this.#queue.length > 0) {
+      const batch = this.#takeBatch();
+      try {
+        this.#putBack(batch.subarray(writeSync(STDERR, batch)));
+      } catch (error) {
+        if (!isFull(error) || performance.now() > this.#exitDeadlineMs) return;
+        this.#putBack(batch);
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, RETRY_MS);
+      }
+    }
+  }
+
+  #takeBatch(): Buffer {
+    let count = 1;
+    let bytes = this.#queue[0]!.length;
+    while (count < this.#queue.length && bytes + this.#queue[count]!.length <= BATCH_BYTES)
+      bytes += this.#queue[count++]!.length;
+    this.#queuedBytes -= bytes;
+    return Buffer.concat(this.#queue.splice(0, count));
+  }
+
+  #putBack(rest: Buffer): void {
+    if (rest.length > 0) this.#queue.unshift(rest);
+    this.#queuedBytes += rest.length;
+  }
 }

@@ -6,8 +6,8 @@
  * be trusted, so it must end the node.
  */
 import type { Ports } from '../ports.ts';
-import { BoundedWarnings } from './bounded_warnings.ts';
 import type { Logger } from './logger.ts';
+import { BoundedWarnings } from './logger.ts';
 
 /** Returns ports whose timers run inside the boundary. An asynchronous callback must return its promise. */
 export function withTimerBoundary(ports: Ports, logger: Logger): Ports {

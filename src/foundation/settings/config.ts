@@ -1,19 +1,18 @@
 /**
- * Parses, validates and freezes a node's settings (config_schema.ts).
+ * Parses, validates and freezes a node's settings (config_schema.ts), and redacts them for errors, logs and
+ * `kvorum config print`.
  *
  * Invariants:
  * - Unknown settings are rejected.
  * - An error names the setting, its value (with secrets redacted) and the allowed values.
  */
-
 import type { z } from 'zod';
 import { findSimilarWord } from '../did_you_mean.ts';
 import { KvError, shortened } from '../errors.ts';
 import { isObject } from '../is_object.ts';
 import { describeIssue } from '../schema_issues.ts';
-import { addressSchema, configSchema, SECTIONS } from './config_schema.ts';
-import { redactConfig } from './redacted_config.ts';
-import { withCurrentSections } from './renamed_section.ts';
+import { addressSchema, configSchema, SECTIONS, secrecyOf } from './config_schema.ts';
+import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from './hidden_credentials.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -165,3 +164,54 @@ function withMemoryDefaults(input: unknown, memoryBytes: number): unknown {
   }
   return scaled;
 }
+
+/** `door` is the former name of the section `server`, and is still accepted. */
+export const SECTION = 'server';
+export const FORMER_SECTION = 'door';
+
+/**
+ * Merges `door` into `server`. The former name wins, so that a user's existing settings still override
+ * defaults under the new name, such as those of the container image.
+ */
+export function withCurrentSections(
+  settings: Readonly<Record<string, unknown>>,
+): Readonly<Record<string, unknown>> {
+  if (!Object.hasOwn(settings, FORMER_SECTION)) return settings;
+  const { [FORMER_SECTION]: former, [SECTION]: current, ...others } = settings;
+  const merged = isObject(former) && isObject(current) ? { ...current, ...former } : (former ?? current);
+  return { ...others, [SECTION]: merged };
+}
+
+const shapeOf = (section: string): Readonly<Record<string, z.ZodType>> =>
+  Object.hasOwn(SECTIONS, section) ? SECTIONS[section as keyof typeof SECTIONS].shape : {};
+
+/** Returns a setting's value with any secret redacted. */
+export function redactSetting<Value>(section: string, name: string, value: Value): Value | string {
+  const shape = shapeOf(section);
+  const secrecy = Object.hasOwn(shape, name) ? secrecyOf(shape[name]) : undefined;
+  if (value === undefined) return value;
+  if (secrecy === 'value' || (secrecy !== undefined && typeof value !== 'string')) return HIDDEN;
+  if (typeof value !== 'string') return value;
+  return secrecy === 'credentials' ? addressesWithoutCredentials(value) : withoutCredentials(value);
+}
+
+/**
+ * Redacts an unvalidated configuration. A string or array in place of a section could contain anything, so it
+ * is redacted entirely.
+ */
+function redactConfig(input: unknown): unknown {
+  if (!isObject(input)) return redactUnstructured(input);
+  return Object.fromEntries(
+    Object.entries(input).map(([section, values]) => [
+      section,
+      isObject(values)
+        ? Object.fromEntries(
+            Object.entries(values).map(([name, value]) => [name, redactSetting(section, name, value)]),
+          )
+        : redactUnstructured(values),
+    ]),
+  );
+}
+
+const redactUnstructured = (value: unknown): unknown =>
+  typeof value === 'string' || Array.isArray(value) ? HIDDEN : value;

@@ -4,32 +4,50 @@
  * Invariant: every setting has a `describe` text. docs/configuration.md and `kvorum config docs` are
  * generated from these.
  */
-
 import * as z from 'zod';
-import { isNatsName, isPeerAddress } from '../address.ts';
-import { auditSettings } from './audit_settings.ts';
-import { auth } from './auth_settings.ts';
-import { backup } from './backup_settings.ts';
-import { logSettings } from './log_settings.ts';
-import { membership } from './membership_settings.ts';
-import { optionalText } from './optional_text.ts';
-import { probes } from './probe_settings.ts';
-import { rates } from './rate_settings.ts';
-import { secret, secretText } from './secret_text.ts';
-import { peerTls, tls } from './tls_settings.ts';
-import { upgrade } from './upgrade_settings.ts';
+import { isNatsName, isPeerAddress, parseAddress } from '../address.ts';
+import { isError } from '../errors.ts';
+import { PUBLIC_KEY_METHODS, parseTokenSetting } from './token_setting.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const GIB = 1024 * MIB;
 const SECOND = 1_000;
-const HOUR = 3_600 * SECOND;
+const MINUTE = 60 * SECOND;
+const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
 const integer = (from: number, to: number, description: string) =>
   z.number().int().min(from).max(to).describe(description);
 const number = (from: number, to: number, defaultValue: number, description: string) =>
   integer(from, to, description).default(defaultValue);
+
+/** The schema of a text setting that has no default. */
+const optionalText = (effect: string) => z.string().min(1).describe(effect).optional();
+
+/**
+ * Marks secret settings in the schema. All code that displays settings honours the mark (config.ts).
+ *
+ * `value` redacts the whole setting. `credentials` redacts only the part before the `@` in its addresses.
+ */
+export type Secrecy = 'value' | 'credentials';
+
+/** Returns the schema of a string setting whose whole value is secret. */
+const secretText = (description: string) =>
+  z
+    .string()
+    .min(1)
+    .optional()
+    .meta({ description, ...secret('value') });
+
+/** Returns the secrecy mark to pass to a schema's `meta`. */
+const secret = (secrecy: Secrecy): { readonly secrecy: Secrecy } => ({ secrecy });
+
+/** Returns a setting's secrecy mark, or undefined if it is not secret. */
+export function secrecyOf(schema: z.ZodType | undefined): Secrecy | undefined {
+  const secrecy = schema?.meta()?.['secrecy'];
+  return secrecy === 'value' || secrecy === 'credentials' ? secrecy : undefined;
+}
 
 const ADDRESS = /^(\[[0-9a-fA-F:.]+\]|[^\s:[\]]+):\d{1,5}$/;
 const PORT_RANGE = 'the port must be 0 to 65535';
@@ -367,6 +385,301 @@ const node = z.strictObject({
     .describe('The least important lines that are logged.'),
 });
 
+/** The minimum is long enough for a restarting node to come back. */
+const MIN_REPLACE_AFTER_MS = 10_000;
+
+/**
+ * Settings for membership: bootstrapping, replacing dead members, and leader priority. For a replacement,
+ * the leader's settings apply.
+ */
+const membership = z.strictObject({
+  bootstrapWithMajority: z
+    .boolean()
+    .default(false)
+    .describe(
+      'Bootstrap a new cluster with a majority of its founders, as 0.1.0 did. Unset it afterwards: founders that lost their disks would bootstrap again.',
+    ),
+  replaceAfterMs: z
+    .number()
+    .int()
+    .min(0)
+    .max(30 * DAY)
+    .refine((value) => value === 0 || value >= MIN_REPLACE_AFTER_MS, 'must be 0, or 10s or more')
+    .default(0)
+    .describe(
+      'A voter that has not answered the leader for so long is replaced by a learner that has caught up. 0: never.',
+    ),
+  newLeaderWaitMs: number(0, DAY, 2 * MINUTE, 'For so long after an election the leader replaces nobody.'),
+  priority: number(
+    0,
+    1_000,
+    1,
+    'The leader hands over to a healthy voter with a higher priority. 0: leads only while nobody else can.',
+  ),
+});
+
+const optionalFile = (description: string) => z.string().min(1).optional().describe(description);
+const TLS_MODES = ['off', 'both', 'require'] as const;
+
+const tls = z.strictObject({
+  certFile: optionalFile(
+    'Certificate that clients are shown, in PEM, followed by those between it and its authority. Files of this section are reread when they change.',
+  ),
+  keyFile: optionalFile('Private key of `certFile`, which only the user of the node may read.'),
+  trustedCaFile: optionalFile("Authorities that clients' certificates must come from."),
+  crlFile: optionalFile(
+    "Revoked certificates of clients, as the authorities' revocation lists. Default: `revoked.pem` beside `trustedCaFile`, once it exists.",
+  ),
+  clientCertAuth: z
+    .enum(['no', 'optional', 'yes'])
+    .optional()
+    .describe(
+      'Whether clients must show a certificate. Its common name is the user, where the client names no other. Default: `yes` with `trustedCaFile`, as in etcd, else `no`.',
+    ),
+  mode: z
+    .enum(TLS_MODES)
+    .optional()
+    .describe(
+      'Whether clients use TLS: `off`, `both` (plain connections are taken, too, while clients are switched), `require`. Default: `require` with a certificate, else `off`.',
+    ),
+});
+
+const peerTls = z.strictObject({
+  certFile: optionalFile(
+    'Certificate that this node shows to other nodes, for both ends of a connection. Files of this section are reread when they change.',
+  ),
+  keyFile: optionalFile('Private key of `certFile`, which only the user of the node may read.'),
+  trustedCaFile: optionalFile("Authorities that other nodes' certificates must come from."),
+  crlFile: optionalFile(
+    "Revoked certificates of nodes, as the authorities' revocation lists. Default: `revoked.pem` beside `trustedCaFile`, once it exists.",
+  ),
+  cluster: z
+    .string()
+    .refine(isNatsName, 'must be up to 64 letters, digits, - and _')
+    .default('main')
+    .describe(
+      "Name of this cluster in its nodes' certificates (`kvorum://CLUSTER/ID`): nodes of clusters with other names are refused, even with the same authority.",
+    ),
+  allowedCn: optionalFile('Common name that the certificates of other nodes must have, as in etcd.'),
+  allowedHostname: optionalFile('Host that the certificates of other nodes must be for, as in etcd.'),
+  mode: z
+    .enum(TLS_MODES)
+    .optional()
+    .describe(
+      'Whether nodes use TLS between them: `off`, `both` (plain connections are taken, and made to nodes that have no TLS yet), `require`. Default: `require` with a certificate, else `off`.',
+    ),
+});
+
+const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
+
+/** Splits a comma-separated list, trimming the items and dropping empty ones. */
+export const splitCommaList = (text: string): string[] =>
+  text
+    .split(',')
+    .map((word) => word.trim())
+    .filter((word) => word !== '');
+
+/** Returns whether a key location is a URL rather than a file path. */
+export const isUrl = (location: string): boolean => /^[a-z][a-z0-9+.-]+:\/\//i.test(location);
+
+/** Token settings: which tokens a node issues and accepts, and which external issuer it trusts. */
+const auth = z
+  .strictObject({
+    token: z
+      .string()
+      .superRefine((value, context) => addIssueOnError(context, () => parseTokenSetting(value)))
+      .default('simple')
+      .describe(
+        'Tokens that a node issues, in the words of etcd: `simple`, which only Kvorum can read, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=10m`. With `pub-key` alone it verifies and issues none.',
+      ),
+    jwks: optionalText(
+      'Public keys of an outside issuer whose tokens are accepted, too: the URL or the file of a JSON Web Key Set. Needs `issuer` and `audience`.',
+    )
+      .refine((value) => value === undefined || !isUrl(value) || isFetchable(value), {
+        error: 'must be a file, an https URL, or an http URL of this machine, without a password',
+      })
+      .meta(secret('credentials')),
+    issuer: optionalText('What these tokens must name as their issuer (`iss`).'),
+    audience: optionalText('What they must be for (`aud`): one of these, separated by commas.'),
+    algorithms: z
+      .string()
+      .refine((value) => arePublicKeyMethods(splitCommaList(value)), {
+        error: `must be some of ${PUBLIC_KEY_METHODS.join(', ')}, separated by commas`,
+      })
+      .default('RS256,ES256')
+      .describe('How they may be signed, separated by commas.'),
+    userClaim: z.string().min(1).default('sub').describe('The claim that names the user.'),
+    userPrefix: z
+      .string()
+      .default('')
+      .describe('Stands before that name in the store, so that the issuer can name no other users.'),
+    rolesClaim: optionalText(
+      'The claim that lists roles. With it users without a password are made when they first come, and have the roles of their token that exist in the store, never `root`.',
+    ),
+  })
+  .superRefine(({ jwks, issuer, audience }, context) => {
+    if (jwks === undefined) return;
+    for (const [name, value] of Object.entries({ issuer, audience }))
+      if (value === undefined || splitCommaList(value).length === 0)
+        context.addIssue({ code: 'custom', path: [name], message: 'must be set where auth.jwks is' });
+  });
+
+export type AuthSettings = z.infer<typeof auth>;
+
+function addIssueOnError(context: z.RefinementCtx, read: () => unknown): void {
+  try {
+    read();
+  } catch (error) {
+    if (!isError(error)) throw error;
+    context.addIssue({ code: 'custom', message: error.message });
+  }
+}
+
+function isFetchable(text: string): boolean {
+  if (!URL.canParse(text)) return false;
+  const { protocol, hostname, username, password } = new URL(text);
+  if (username !== '' || password !== '') return false;
+  return protocol === 'https:' || (protocol === 'http:' && LOOPBACK.test(hostname));
+}
+
+const arePublicKeyMethods = (words: readonly string[]): boolean =>
+  words.length > 0 && words.every((word) => (PUBLIC_KEY_METHODS as readonly string[]).includes(word));
+
+const MAX_RATE = 10_000_000;
+
+/**
+ * Rate limit settings per user and per address (service/limits/caller_rates.ts,
+ * service/limits/failed_logins.ts). Each node enforces them independently.
+ */
+const rates = z.strictObject({
+  userRequestsPerSecond: number(0, MAX_RATE, 0, 'Requests a second of one user at this node. 0: any number.'),
+  addressRequestsPerSecond: number(
+    0,
+    MAX_RATE,
+    0,
+    'Requests a second from one remote address (of IPv6: from one network of 64 bits) at this node. 0: any number.',
+  ),
+  failedLoginsPerMinute: number(
+    0,
+    MAX_RATE,
+    10,
+    'Failed logins a minute of one user name from one address. Past it each failure doubles the wait, up to 5 minutes; a success ends it. 0: any number.',
+  ),
+  addressFailedLoginsPerMinute: number(
+    0,
+    MAX_RATE,
+    100,
+    'Failed logins a minute of all user names from one address. Users who have logged in from there before are not held up. 0: any number.',
+  ),
+});
+
+/** Returns HOST:PORT, stripping the `http://` that etcd's `--listen-metrics-urls` uses. */
+export const probeAddress = (listen: string): string => listen.replace(/^http:\/\//i, '').replace(/\/$/, '');
+
+function isProbeListen(listen: string): boolean {
+  if (listen === 'none') return true;
+  try {
+    return parseAddress(probeAddress(listen)).port >= 0;
+  } catch {
+    // The schema's own error message describes the allowed format.
+    return false;
+  }
+}
+
+/** Settings for health probes and graceful shutdown behind Kubernetes or a load balancer (docs/probes.md). */
+const probes = z.strictObject({
+  listen: z
+    .string()
+    .refine(isProbeListen, 'must be HOST:PORT, perhaps after http://, or none')
+    .default('none')
+    .describe(
+      'One more port, without TLS and users, that answers from the first moment of a start: `/livez`, `/readyz`, `/startupz`, `/health`, `/version` and `/metrics`, and nothing else.',
+    ),
+  drainMs: number(
+    0,
+    600 * SECOND,
+    0,
+    'How long a node that was told to stop still takes clients while `/readyz` fails: load balancers need a while to send them elsewhere.',
+  ),
+});
+
+export type ProbeSettings = z.infer<typeof probes>;
+
+const yesNoSetting = (description: string) => z.enum(['no', 'yes']).default('no').describe(description);
+
+/** Settings of the audit log (docs/audit.md): what is recorded, where, and how much of it is kept. */
+const audit = z.strictObject({
+  directory: z
+    .string()
+    .min(1)
+    .optional()
+    .describe('Folder of the audit log, of this node alone. Without it there is no audit log.'),
+  reads: yesNoSetting(
+    'Whether reads and watches are recorded as well. Writes, logins, administration and denials always are.',
+  ),
+  required: yesNoSetting(
+    'Whether calls fail with `UNAVAILABLE` while the audit log cannot be written. With `no` they go on, and the log says later how many it lacks.',
+  ),
+  signKeyFile: z
+    .string()
+    .min(1)
+    .optional()
+    .describe(
+      'Private key in PEM, EC or Ed25519, that signs the log now and then: whoever does not have it cannot make the log anew.',
+    ),
+  bufferBytes: number(64 * KIB, GIB, 16 * MIB, 'Records that wait in memory for a slow or full disk.'),
+  fileSizeBytes: number(
+    64 * KIB,
+    16 * GIB,
+    64 * MIB,
+    'A file that has grown to this size is followed by another; each day (UTC) begins one, too.',
+  ),
+  maxFiles: number(0, 1_000_000, 0, 'Files that are kept; older ones are removed. 0: any number.'),
+  maxDays: number(0, 36_600, 0, 'Days after which a file is removed. 0: never.'),
+  maxTotalBytes: number(
+    0,
+    Number.MAX_SAFE_INTEGER,
+    16 * GIB,
+    'Size of all files together, past which the oldest are removed. 0: any size.',
+  ),
+});
+
+export type AuditSettings = z.infer<typeof audit>;
+
+/** Settings of a node that a continuous backup reads from (docs/backup.md). */
+const backup = z.strictObject({
+  retainLogBytes: number(
+    0,
+    1024 * GIB,
+    4 * GIB,
+    'Log that is kept for `kvorum backup` until it is archived, while its store is slow or away. A longer log is cut all the same, as it is on a disk that is nearly full: the archive has a gap then.',
+  ),
+});
+
+/** Settings of upgrades from one release to the next (docs/upgrading.md). */
+const upgrade = z.strictObject({
+  finish: z
+    .enum(['automatic', 'manual'])
+    .default('automatic')
+    .describe(
+      'When a node that is alone, or a cluster that began with this release, uses what earlier releases cannot handle: `automatic` as soon as somebody does, `manual` after `kvorum upgrade finish`. Clusters that were upgraded always wait for that.',
+    ),
+});
+
+/** Logging settings (docs/logs.md): the output format and the slow-call threshold. */
+const log = z.strictObject({
+  format: z
+    .enum(['auto', 'text', 'json'])
+    .default('auto')
+    .describe('`text` for people, `json` for programs; `auto`: text on a terminal, JSON elsewhere.'),
+  slowCallMs: number(
+    0,
+    HOUR,
+    1_000,
+    'A call that takes longer is logged, with where its time went. 0: none is.',
+  ),
+});
+
 /** The section schemas, keyed by section name. */
 export const SECTIONS = {
   limits,
@@ -380,10 +693,10 @@ export const SECTIONS = {
   auth,
   rates,
   probes,
-  audit: auditSettings,
+  audit,
   backup,
   upgrade,
-  log: logSettings,
+  log,
   node,
 } as const;
 
@@ -400,8 +713,8 @@ export const configSchema = z.strictObject({
   rates: rates.prefault({}),
   probes: probes.prefault({}),
   node: node.prefault({}),
-  audit: auditSettings.prefault({}),
+  audit: audit.prefault({}),
   backup: backup.prefault({}),
   upgrade: upgrade.prefault({}),
-  log: logSettings.prefault({}),
+  log: log.prefault({}),
 });

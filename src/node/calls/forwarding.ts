@@ -13,7 +13,7 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
-import { traceStages } from '../../service/trace_stages.ts';
+import { traceStages } from '../../service/write_stages.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';
 import { readLeaseIds, writeLeaseIds } from '../../wire/commands/lease_codec.ts';

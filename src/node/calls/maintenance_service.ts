@@ -11,8 +11,8 @@ import type { Alarm, AlarmCommand, CommandResult, PlainCommand } from '../../kv/
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { RaftCore } from '../../raft/types.ts';
-import { throwIfFailed } from '../../service/failed_result.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';
+import { throwIfFailed } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { sizeWithTrailer, withTrailer } from '../../storage/snapshot/portable_file.ts';
 import type { SnapshotClaim } from '../../storage/snapshot/snapshot_store.ts';

@@ -12,8 +12,7 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
-import type { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
+import type { BoundedWarnings, Logger } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Alarm } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';

@@ -2,7 +2,7 @@
  * Wires together the checks that a member still is what its peers take it for: its epochs (start_check.ts),
  * its lineage (fork_check.ts) and its keys (hash_check.ts). Each can stop the node with MEMBER_STATE_LOST.
  */
-import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT, FRAME_TIME } from '../../wire/peer_codec.ts';
 import type { EpochRecord } from '../directory/epoch_record.ts';

@@ -11,8 +11,8 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
-import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Disk } from '../../storage/disk/disk.ts';

@@ -11,7 +11,7 @@
  * - Queued and in-flight bytes stay below `maxPendingBytes`.
  */
 import { KvError } from '../../foundation/errors.ts';
-import type { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
+import type { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
@@ -421,7 +421,7 @@ function proposeError(result: Extract<ProposeResult, { ok: false }>): KvError {
  * Reports per-stage timings of slow or traced writes. Every write records its timestamps as plain numbers.
  * A `WriteStages` object is allocated only if the write is slow or traced.
  *
- * Invariant: a slow write that arrived through a door is logged by that door (server/slow_calls.ts).
+ * Invariant: a slow write that arrived through a door is logged by that door (server/call_observers.ts).
  * Forwarded, embedded and internal writes are logged here.
  */
 export class SlowWrites {

@@ -6,7 +6,7 @@
  * components exist.
  */
 import type { KvError } from '../../foundation/errors.ts';
-import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Tracer } from '../../foundation/observability/tracing/tracer.ts';
 import { Raft } from '../../raft/raft.ts';
 import type { Configuration } from '../../raft/types.ts';

@@ -11,7 +11,7 @@
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import type { AuditSettings } from '../../foundation/settings/audit_settings.ts';
+import type { AuditSettings } from '../../foundation/settings/config_schema.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import type { RecordSink } from './audit_middleware.ts';
 import { headText } from './chain.ts';

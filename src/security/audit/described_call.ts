@@ -9,7 +9,7 @@
 import type { Command, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import type { ServiceCall } from '../../service/pipeline.ts';
-import { writtenCommand } from '../../service/written_command.ts';
+import { writtenCommand } from '../../service/pipeline.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../wire/messages/messages.ts';
 import { AffectedKeys } from './affected_keys.ts';

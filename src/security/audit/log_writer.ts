@@ -18,7 +18,7 @@ import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
-import type { AuditSettings } from '../../foundation/settings/audit_settings.ts';
+import type { AuditSettings } from '../../foundation/settings/config_schema.ts';
 import { type Disk, DiskError, type DiskFile } from '../../storage/disk/disk.ts';
 import { jsonText } from './audit_text.ts';
 import { type ChainedRecord, chainedLine, FIRST_HASH, headText } from './chain.ts';

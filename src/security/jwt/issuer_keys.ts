@@ -14,7 +14,7 @@ import { createLocalJWKSet, type LocalJWKSet } from 'jose';
 import { asError, KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import { isUrl } from '../../foundation/settings/auth_settings.ts';
+import { isUrl } from '../../foundation/settings/config_schema.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { AcceptedKeys } from './accepted_keys.ts';
 import { configError, KeyFiles } from './key_files.ts';

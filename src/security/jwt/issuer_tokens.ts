@@ -13,7 +13,7 @@ import {
   type LocalJWKSet,
 } from 'jose';
 import type { Clock } from '../../foundation/ports.ts';
-import { type AuthSettings, splitCommaList } from '../../foundation/settings/auth_settings.ts';
+import { type AuthSettings, splitCommaList } from '../../foundation/settings/config_schema.ts';
 import { ROOT } from '../../kv/model/auth_types.ts';
 import { IssuerKeys, type IssuerKeysOptions } from './issuer_keys.ts';
 import type { CheckedToken } from './jwt_port.ts';

@@ -5,7 +5,7 @@
 import { decodeJwt } from 'jose';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type { AuthSettings } from '../../foundation/settings/auth_settings.ts';
+import type { AuthSettings } from '../../foundation/settings/config_schema.ts';
 import { parseTokenSetting } from '../../foundation/settings/token_setting.ts';
 import { ClusterTokens } from './cluster_tokens.ts';
 import { IssuerTokens } from './issuer_tokens.ts';

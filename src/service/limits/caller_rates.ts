@@ -5,9 +5,10 @@
  * takes none. Peer nodes are exempt. So are lease keep-alives, so that a throttled client keeps its locks,
  * and `status` and `clusterStatus`, which clients need for node discovery.
  */
+
+import { addressLimitKey } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
-import { addressLimitKey } from './address_limit_key.ts';
 import { TokenBuckets } from './token_buckets.ts';
 
 export interface CallerRateLimiterOptions {

@@ -13,13 +13,13 @@
  * - Memory is bounded, and grows no faster than passwords are hashed.
  * - No map key keeps a password in memory.
  */
+
+import { addressLimitKey } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
 import type { Service } from '../service.ts';
-import { addressLimitKey } from './address_limit_key.ts';
-import { LruMap } from './lru_map.ts';
-import { TokenBuckets } from './token_buckets.ts';
+import { LruMap, TokenBuckets } from './token_buckets.ts';
 
 export interface FailedLoginsOptions {
   /** The limit per user name and address. 0 means unlimited. */

@@ -20,7 +20,7 @@ import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { PrefixIndex } from '../../kv/prefix_index.ts';
 import { formatPrefix, type QuotaState } from '../../kv/quotas.ts';
 import type { Identity } from '../identity.ts';
-import { writtenCommand } from '../written_command.ts';
+import { writtenCommand } from '../pipeline.ts';
 
 interface RateQuota {
   readonly prefix: Uint8Array;

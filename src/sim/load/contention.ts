@@ -10,7 +10,7 @@
  * - A crashed client does nothing further.
  * - Every write to g/ compares its fencing token with its queue entry.
  */
-import type { Held } from '../../client/types/lock_types.ts';
+import type { Held } from '../../client/types/lease_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';

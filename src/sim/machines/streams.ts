@@ -12,7 +12,7 @@
 import { crc32 } from 'node:zlib';
 import { KvError } from '../../foundation/errors.ts';
 import type { ByteStream, Dial, Listen, ListenEvents } from '../../foundation/streams/byte_stream.ts';
-import { StreamEvents } from '../../foundation/streams/stream_events.ts';
+import { StreamEvents } from '../../foundation/streams/byte_stream.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';

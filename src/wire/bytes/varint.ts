@@ -11,7 +11,7 @@
  * - A length is checked against the remaining input before any allocation.
  */
 
-import { copyBytes } from '../../foundation/copy_bytes.ts';
+import { copyBytes } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { tooManyValues } from './request_size.ts';
 

@@ -7,7 +7,7 @@
 import { BatchQueue, watchBatches } from '../../api/watch_batches.ts';
 import { chunksUntilAborted, withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import type { CallByName, Channel, ChannelOptions } from '../../client/types/channel.ts';
-import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
+import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import {

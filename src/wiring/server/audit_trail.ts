@@ -2,16 +2,14 @@
  * Wires the audit log and its middleware into a server. Without a configured directory, auditing is off and
  * has no overhead.
  */
-
 import { resolve } from 'node:path';
 import { messageOf } from '../../foundation/errors.ts';
 import type { Bus } from '../../foundation/nats/bus.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Metrics } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { checkPrivateFile } from '../../foundation/private_file.ts';
-import { readSecretFile } from '../../foundation/secret_file.ts';
-import type { AuditSettings } from '../../foundation/settings/audit_settings.ts';
+import { checkPrivateFile, readSecretFile } from '../../foundation/private_file.ts';
+import type { AuditSettings } from '../../foundation/settings/config_schema.ts';
 import { VERSION } from '../../foundation/version.ts';
 import type { MemberReplaced } from '../../node/background/member_replacement.ts';
 import { AuditLog } from '../../security/audit/audit_log.ts';
@@ -22,7 +20,6 @@ import { withRecordedWatches } from '../../security/audit/recorded_watches.ts';
 import type { Middleware } from '../../service/pipeline.ts';
 import type { Service } from '../../service/service.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
-import { addAuditMetrics } from './metrics/audit_metrics.ts';
 import type { OnRefusedCertificate } from './security/client_tls.ts';
 
 export interface AuditTrail {
@@ -136,4 +133,26 @@ function signerOf(file: string, logger: Logger): Pick<HeadSigner, 'keyName' | 's
 function loadSigner(file: string): HeadSigner {
   checkPrivateFile(file);
   return new HeadSigner(readSecretFile(file), file);
+}
+
+function addAuditMetrics(metrics: Metrics, log: AuditLog): void {
+  metrics.counter('kvorum_audit_records_total', 'Records taken for the audit log.', () => log.stats.recorded);
+  metrics.counter(
+    'kvorum_audit_omitted_total',
+    'Records that the audit log lacks because it had no room for them.',
+    () => log.stats.omitted,
+  );
+  metrics.counter(
+    'kvorum_audit_refused_calls_total',
+    'Calls that were refused because the audit log could not record them.',
+    () => log.stats.refused,
+  );
+  metrics.gauge(
+    'kvorum_audit_waiting_bytes',
+    'Bytes of records that wait to be written to the audit log.',
+    () => log.stats.waitingBytes,
+  );
+  metrics.gauge('kvorum_audit_failing', '1 while the audit log cannot be written.', () =>
+    Number(log.stats.isFailing),
+  );
 }

@@ -1,7 +1,6 @@
 /** Opens a server's doors: the shared client port, the dedicated etcd port, and the NATS subjects. */
-
 import { ClientTraffic } from '../../api/client_traffic.ts';
-import { ConnectionCounts } from '../../api/connection_limits.ts';
+import { ConnectionCounts, type RejectionLog } from '../../api/connection_limits.ts';
 import { EtcdDoor } from '../../api/grpc/door.ts';
 import type { HttpHandler } from '../../api/http/exchange.ts';
 import { http1Server } from '../../api/http/http1.ts';
@@ -13,12 +12,11 @@ import { restDoor } from '../../api/rest/rest_door.ts';
 import { sharePort } from '../../api/shared_port.ts';
 import { startTcpDoor } from '../../api/tcp/door.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
-import type { MetricsRegistry } from '../../foundation/observability/metrics/registry.ts';
-import { prometheusText } from '../../foundation/observability/metrics/text_format.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import type { Metrics, MetricsRegistry, Sample } from '../../foundation/observability/metrics/registry.ts';
+import { prometheusText } from '../../foundation/observability/metrics/registry.ts';
 import type { Service } from '../../service/service.ts';
-import { addClientMetrics } from './metrics/client_metrics.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_ways.ts';
 import type { ClientTls } from './security/client_tls.ts';
@@ -150,4 +148,51 @@ async function listenForEtcd(
     logger.info('clients of etcd are served on the port of other clients only', { why: error.message });
     return undefined;
   }
+}
+
+export interface ClientMetricSources {
+  readonly traffic: ClientTraffic;
+  readonly responseBudget: ResponseBudget;
+  readonly requests: RequestBudget;
+  readonly bounds: RejectionLog;
+}
+
+/** Metrics for the client ports: connections, traffic, rejections and response memory. */
+function addClientMetrics(metrics: Metrics, sources: ClientMetricSources): void {
+  const { traffic, responseBudget, requests, bounds } = sources;
+  const protocols = Object.entries(traffic.protocols);
+  const byProtocol = (read: (one: (typeof protocols)[number][1]) => number): Sample<number>[] =>
+    protocols.map(([protocol, one]) => ({ labels: { protocol }, value: read(one) }));
+  metrics.gauge('kvorum_connections', 'Connections of clients, by protocol.', () =>
+    byProtocol(({ open }) => open.size),
+  );
+  metrics.counter('kvorum_connections_accepted_total', 'Connections that clients have opened.', () =>
+    byProtocol(({ accepted }) => accepted),
+  );
+  metrics.counter('kvorum_client_received_bytes_total', 'Bytes from clients.', () =>
+    byProtocol(({ receivedBytes }) => receivedBytes),
+  );
+  metrics.counter('kvorum_client_sent_bytes_total', 'Bytes to clients.', () =>
+    byProtocol(({ sentBytes }) => sentBytes),
+  );
+  metrics.counter(
+    'kvorum_client_refusals_total',
+    'How often a connection or a stream of a client was refused, by what refused it.',
+    () => Object.entries(bounds.counts).map(([limit, value]) => ({ labels: { limit }, value })),
+  );
+  metrics.gauge(
+    'kvorum_requests_held_bytes',
+    'Memory of requests that are arriving, and of large ones that are running.',
+    () => requests.heldBytes,
+  );
+  metrics.gauge(
+    'kvorum_answers_held_bytes',
+    'Memory of answers that are being made or that clients have not read yet.',
+    () => responseBudget.heldBytes,
+  );
+  metrics.gauge(
+    'kvorum_reads_waiting_for_memory',
+    'Reads that wait for memory for their answers.',
+    () => responseBudget.waitingReads,
+  );
 }

@@ -12,8 +12,8 @@ import { REPLACED } from '../../../transports/peer_connection.ts';
 import { FIRST_PROBE_ID } from '../../../transports/peer_handshake.ts';
 import type { PeerEvent } from '../../../transports/stream_transport.ts';
 import { ERROR_CODES } from '../../foundation/errors.ts';
-import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 

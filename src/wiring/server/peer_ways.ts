@@ -8,14 +8,14 @@ import { natsAddress, natsNameOf, splitPeerAddress } from '../../foundation/addr
 import { messageOf } from '../../foundation/errors.ts';
 import type { Bus } from '../../foundation/nats/bus.ts';
 import { NatsBus } from '../../foundation/nats/nats_bus.ts';
-import { BoundedWarnings } from '../../foundation/observability/bounded_warnings.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { VERSION } from '../../foundation/version.ts';
 import type { Identity } from '../../node/directory/identity.ts';
-import type { PeerTls } from './security/peer_tls.ts';
+import type { PeerTls } from './security/server_security.ts';
 
 /** Connects to the configured NATS servers. Returns undefined if there are none. */
 export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus | undefined {

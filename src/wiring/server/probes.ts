@@ -16,7 +16,7 @@ import { ResponseBudget } from '../../api/response_budget.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { type ProbeSettings, probeAddress } from '../../foundation/settings/probe_settings.ts';
+import { type ProbeSettings, probeAddress } from '../../foundation/settings/config_schema.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp } from '../../foundation/streams/net_streams.ts';
 import type { KvorumNode } from '../../node/node.ts';

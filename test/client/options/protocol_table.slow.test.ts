@@ -7,7 +7,7 @@ import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway.ts';
 import { jsonRequest, ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
 import type { Route } from '../../../src/api/rest/routing/route.ts';
-import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
+import { synonymsOf } from '../../../src/client/requests/known_options.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { BusMessage } from '../../../src/foundation/nats/bus.ts';
 import { codeOf, codeOfSync, failureOf, rejects } from '../../outcomes.ts';

@@ -3,7 +3,7 @@
  * Calls and names come from the public types, so one that the table lacks fails the test.
  */
 import * as assert from 'uvu/assert';
-import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
+import { synonymsOf } from '../../../src/client/requests/known_options.ts';
 import { rejects } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { crossSite } from './crossing.ts';

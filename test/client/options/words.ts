@@ -1,6 +1,6 @@
 /** Collects the option names for the table tests, and finds those that a call knows. */
 import { readFileSync } from 'node:fs';
-import { vocabulary } from '../../../src/client/requests/vocabulary.ts';
+import { vocabulary } from '../../../src/client/requests/known_options.ts';
 import { thrownBy } from '../../outcomes.ts';
 
 const ROOT = new URL('../../../../', import.meta.url);

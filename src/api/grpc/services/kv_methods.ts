@@ -8,9 +8,9 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
 import type { CommandResult, DeleteResult } from '../../../kv/model/command.ts';
-import { throwIfFailed } from '../../../service/failed_result.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
+import { throwIfFailed } from '../../../service/service.ts';
 import { encodeCommand, encodePut } from '../../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import type {

@@ -5,12 +5,12 @@
 
 import {
   dequeue,
+  observeLeader,
   type QueueEntry,
   queueOf,
   readQueueHead,
   setEntryValue,
 } from '../../../client/recipes/lock_queue.ts';
-import { observeLeader } from '../../../client/recipes/observe.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';

@@ -1,6 +1,6 @@
 /**
  * The store's tracing interface. otel_tracer.ts implements it with OpenTelemetry; the rest of the store
- * depends only on these types.
+ * depends only on this file.
  *
  * Invariants:
  * - Without a tracer, tracing makes no calls and no allocations.
@@ -46,4 +46,42 @@ export interface Tracer {
    * Starts a span. Returns undefined if the trace is not sampled, so there is nothing to record or propagate.
    */
   start(name: string, options: SpanOptions): Span | undefined;
+}
+
+export const TRACEPARENT = 'traceparent';
+export const TRACESTATE = 'tracestate';
+
+const TRACEPARENT_PATTERN =
+  /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-[\x21-\x7e]{0,128})?$/;
+/** Version 00 allows no trailing fields. Later versions may add some. */
+const FIRST_VERSION = '00';
+const ALL_ZEROS = /^0+$/;
+const SAMPLED = 1;
+/**
+ * The `tracestate` length that receivers must propagate. A longer one is dropped, as the specification
+ * allows.
+ */
+const MAX_STATE_LENGTH = 512;
+const TRACESTATE_PATTERN = /^[\x20-\x7e]+$/;
+
+/**
+ * Parses the W3C Trace Context of a request: `traceparent` (`00-TRACE-SPAN-FLAGS`) and the vendor-specific
+ * `tracestate` list. Returns undefined if it is absent, malformed or not sampled: the request is then served
+ * without tracing.
+ */
+export function sampledContext(
+  traceparent: string | undefined,
+  tracestate?: string | undefined,
+): TraceContext | undefined {
+  if (traceparent === undefined) return undefined;
+  const [, version, trace = '', span = '', flags = '', more] =
+    TRACEPARENT_PATTERN.exec(traceparent.trim()) ?? [];
+  if (version === FIRST_VERSION && more !== undefined) return undefined;
+  if (version === undefined || version === 'ff' || ALL_ZEROS.test(trace) || ALL_ZEROS.test(span))
+    return undefined;
+  if ((Number.parseInt(flags, 16) & SAMPLED) === 0) return undefined;
+  const state = tracestate?.trim();
+  const isStateValid =
+    state !== undefined && state.length <= MAX_STATE_LENGTH && TRACESTATE_PATTERN.test(state);
+  return { traceparent: `00-${trace}-${span}-${flags}`, tracestate: isStateValid ? state : undefined };
 }

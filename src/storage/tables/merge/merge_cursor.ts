@@ -8,7 +8,7 @@
  * - After `close`, the caller owns the memory again.
  */
 
-import { copyBytes } from '../../../foundation/copy_bytes.ts';
+import { copyBytes } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../../foundation/record.ts';
 import { DESCRIPTOR_BYTES, MAX_ENTRY_KEY_BYTES } from '../format/block_layout.ts';

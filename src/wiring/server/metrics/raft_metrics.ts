@@ -1,8 +1,9 @@
-/** Metrics of consensus and of the connections to other nodes. */
-
+/** Metrics of consensus, of the members and of the connections to them. */
 import type { Metrics, Sample } from '../../../foundation/observability/metrics/registry.ts';
 import type { NodeParts } from '../../../node/node_parts.ts';
 import { isLearnerOrJoining } from '../../../raft/configuration.ts';
+import { type MemberHealth, memberHealthOf, priorityOf } from '../../../service/member_metrics.ts';
+import type { NodeStatus } from '../../../wire/messages/messages.ts';
 
 const ROLES = ['leader', 'follower', 'preCandidate', 'candidate', 'learner'] as const;
 
@@ -139,5 +140,35 @@ export function addPeerMetrics(metrics: Metrics, { replication }: NodeParts): vo
   );
   metrics.histogram('kvorum_peer_round_trip_seconds', 'Time between a ping to a member and its answer.', () =>
     byPeer(({ traffic }) => traffic.roundTripSeconds),
+  );
+}
+
+/** Metrics for the leader's view of the members: unresponsive members, pending replacements and spares. */
+export function addMemberMetrics(
+  metrics: Metrics,
+  status: () => NodeStatus,
+  memberIds: () => readonly number[],
+): void {
+  const conditions = metrics.perScrape(() => memberIds().map((id) => memberHealthOf([status()], id)));
+  const byPeer = (read: (condition: MemberHealth) => number | undefined): Sample<number>[] =>
+    conditions().flatMap((condition) => {
+      const value = read(condition);
+      return value === undefined ? [] : [{ labels: { peer: condition.id }, value }];
+    });
+  metrics.gauge('kvorum_leader_priority', 'The setting `membership.priority` of the node.', () =>
+    priorityOf(status()),
+  );
+  metrics.gauge(
+    'kvorum_member_silent_seconds',
+    'How long a member has not answered the leader; absent for members that answer.',
+    () => byPeer(({ silentMs }) => (silentMs === undefined ? undefined : silentMs / 1_000)),
+  );
+  metrics.gauge(
+    'kvorum_member_replaced_in_seconds',
+    'When a spare will replace a silent member; absent where nobody is replaced.',
+    () => byPeer(({ replacedInMs }) => (replacedInMs === undefined ? undefined : replacedInMs / 1_000)),
+  );
+  metrics.gauge('kvorum_member_spare', '1 for learners that can replace a member.', () =>
+    byPeer(({ isSpare }) => (isSpare === true ? 1 : undefined)),
   );
 }

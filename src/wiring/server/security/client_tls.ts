@@ -6,6 +6,8 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { ConnectionCounts, PendingConnections, RejectionLog } from '../../../api/connection_limits.ts';
+import { ByteOutput } from '../../../api/http2/byte_output.ts';
+import { REASON, writeGoAway, writeSettings } from '../../../api/http2/frames.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Logger } from '../../../foundation/observability/logger.ts';
 import type { Ports } from '../../../foundation/ports.ts';
@@ -19,7 +21,9 @@ import {
 } from '../../../security/tls/client_certificate.ts';
 import { TlsAcceptor } from '../../../security/tls/tls_acceptor.ts';
 import { TlsCredentials } from '../../../security/tls/tls_credentials.ts';
-import { encodeRejection, HEAD_BYTES } from '../refusal.ts';
+import { ByteWriter } from '../../../wire/bytes/varint.ts';
+import { beginFrame, endFrame, OPCODE } from '../../../wire/client/client_frames.ts';
+import { encodeError } from '../../../wire/error_codec.ts';
 
 const HANDSHAKE_TIMEOUT_MS = 5_000;
 /** The ALPN protocols. gRPC clients require h2; native clients request none. */
@@ -194,4 +198,36 @@ function rejectConnection(stream: Socket, refusal: KvError): void {
     stream.resume();
     stream.end(encodeRejection(head, refusal));
   });
+}
+
+/** The number of initial bytes needed to detect a connection's protocol. */
+export const HEAD_BYTES = 4;
+const HTTP2_PREFIX = 'PRI ';
+const HTTP_METHOD_PATTERN = /^[A-Z]{3}/;
+
+/**
+ * Builds the response that rejects a client connection before it reaches a door, in the client's own
+ * protocol.
+ * @param head the first bytes that the client has sent
+ */
+function encodeRejection(head: Uint8Array, error: KvError): Uint8Array {
+  const text = Buffer.from(head).toString('latin1');
+  if (text.startsWith(HTTP2_PREFIX)) {
+    const out = new ByteOutput();
+    writeSettings(out, []);
+    writeGoAway(out, 0, REASON.INADEQUATE_SECURITY, error.message);
+    return out.view();
+  }
+  if (HTTP_METHOD_PATTERN.test(text)) {
+    const body = `${error.message}\n`;
+    return Buffer.from(
+      `HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+      'latin1',
+    );
+  }
+  const writer = new ByteWriter();
+  const start = beginFrame(writer, OPCODE.ERROR, 0);
+  encodeError(writer, error);
+  endFrame(writer, start);
+  return writer.view();
 }
