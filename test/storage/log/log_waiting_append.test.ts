@@ -8,6 +8,7 @@
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { test } from '../../suite.ts';
+import { TestTime } from '../../test_time.ts';
 import { entry, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 const MIB = 1024 * 1024;
@@ -45,6 +46,31 @@ test('an append that came after a reset on a full disk is written when there is 
   assert.is(written, false);
   disk.capacityBytes = MIB;
   await ports.advance(3_000);
+  assert.is(written, true);
+  await log.close();
+});
+
+test('retries an append on a full disk when the retry timer fires early', async () => {
+  const disk = new MemoryDisk({ capacityBytes: 9000 });
+  const time = new TestTime();
+  const ports = time.ports();
+  // Node's timers may fire up to a millisecond before the monotonic clock reaches their time.
+  const clock = { ...ports.clock, monotonicMs: () => time.nowMs * 0.999 };
+  const log = await openLog(disk, {
+    ports: { ...ports, clock },
+    segmentSizeBytes: 8192,
+    preallocateBytes: 4096,
+  });
+  await log.append(HARD_STATE, [entry(1, 1)], true);
+  let written = false;
+  void Promise.resolve(log.append(undefined, [entry(2, 1, 20_000)], true)).then(() => {
+    written = true;
+  });
+  await settle();
+  assert.is(written, false);
+  disk.capacityBytes = MIB;
+  await time.advance(3_000);
+  await settle();
   assert.is(written, true);
   await log.close();
 });

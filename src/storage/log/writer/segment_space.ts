@@ -142,6 +142,8 @@ export class SegmentSpace {
 
   #tryAgain(): void {
     this.#retry = undefined;
+    // The timer may fire before the clock reaches this time, and no other timer would follow.
+    this.#retryAtMs = 0;
     if (this.#overwritesFail) {
       this.#overwritesFail = false;
       this.#full = false;
