@@ -11,7 +11,7 @@ import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { natsNameOf, parseAddress } from '../src/foundation/address.ts';
 import { type CertificateNames, namesOf } from '../src/security/certificates/names.ts';
-import { OID } from '../src/security/certificates/object_ids.ts';
+import { OID } from '../src/security/certificates/x509.ts';
 import type { PeerClaim } from './connector.ts';
 import type { Refusal } from './peer_handshake.ts';
 import { FIRST_PROBE_ID } from './peer_handshake.ts';

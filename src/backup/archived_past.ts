@@ -14,9 +14,9 @@ import { damagedName, isDamage, snapshotName } from './archive/archive_format.ts
 import { ArchiveReader, readArchive } from './archive/archive_reader.ts';
 import type { ArchiveTarget } from './archive/archive_target.ts';
 import { coverageOf } from './archive/coverage.ts';
-import type { EncryptionKey } from './archive/encryption_key.ts';
-import { markReading } from './archive/reading_mark.ts';
 import { planRestore, type RestorePlan, type RestorePoint } from './archive/restore_plan.ts';
+import type { EncryptionKey } from './archive/sealed_object.ts';
+import { markReading } from './archiver/retention.ts';
 import { assertReliableTime } from './clock_record.ts';
 
 export interface OpenedArchive {
@@ -26,7 +26,7 @@ export interface OpenedArchive {
 }
 
 /** The input of `restoreToPointInTime` and `openAtPointInTime`. */
-export interface ArchivedPast {
+interface ArchivedPast {
   readonly snapshot: { readonly sizeBytes: number; readonly chunks: AsyncIterable<Uint8Array> };
   readonly entries: AsyncIterable<readonly Entry[]>;
   readonly moment: RestorePoint;

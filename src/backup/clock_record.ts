@@ -20,7 +20,7 @@ import {
 } from '../wire/messages/clock_status.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 import type { ArchiveTarget } from './archive/archive_target.ts';
-import { encodeChecked, readChecked } from './archive/checked_json.ts';
+import { encodeChecked, readChecked } from './archive/archive_target.ts';
 import { type Coverage, pointOf } from './archive/coverage.ts';
 
 const NAMES = ['clock.json', 'clock.2.json'] as const;
@@ -46,7 +46,7 @@ async function readRecord(
   return { found, isWhole: readable.length === NAMES.length || found === 'missing' };
 }
 
-export interface ClockRecorderOptions {
+interface ClockRecorderOptions {
   readonly target: ArchiveTarget;
   readonly ports: Ports;
   readonly logger: Logger;

@@ -3,21 +3,23 @@
  * addresses of `kvorum local`.
  */
 
+import { createConnection } from 'node:net';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
 import type { LoginOptions } from '../client/cluster/credentials.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { connect, resolveTransport } from '../connect.ts';
-import { parseEndpoints } from '../foundation/address.ts';
-import { parseDurationMs } from '../foundation/durations.ts';
+import { parseAddress, parseEndpoints } from '../foundation/address.ts';
+import { formatDuration, parseDurationMs } from '../foundation/durations.ts';
 import { KvError } from '../foundation/errors.ts';
 import { readSecretFile } from '../foundation/private_file.ts';
 import { realPorts } from '../real_ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { authorityFiles, clientFiles, holderFiles } from './certificates/folder_layout.ts';
+import { COMMAND_NAME } from './command_name.ts';
 import { CLIENT_VARIABLES } from './config/variables.ts';
-import { askPassword, canPrompt } from './terminal/ask_password.ts';
-import { warnIfUnreachable } from './warn_if_unreachable.ts';
+import { askPassword, canPrompt } from './terminal/input.ts';
+import { note } from './terminal/output.ts';
 
 /**
  * The client port of the first local node. Its peer port is one higher, and each further node adds
@@ -74,7 +76,7 @@ export function tlsOf(options: GlobalOptions): TlsOptions | undefined {
   return { caFile: caFile ?? authorityFiles(folder).certFile, ...own };
 }
 
-export function timeoutOf(options: GlobalOptions): number | undefined {
+function timeoutOf(options: GlobalOptions): number | undefined {
   if (options.timeout === undefined) return undefined;
   return parseDurationMs('--timeout', options.timeout);
 }
@@ -183,4 +185,41 @@ function warnUntilConnected(
   timeoutMs = DEFAULT_TIMEOUT_MS,
 ): () => void {
   return json === true ? () => undefined : warnIfUnreachable(parseEndpoints(endpoints).addresses, timeoutMs);
+}
+
+/** The delay before probing. Most responses arrive sooner. */
+const PROBE_DELAY_MS = 60;
+
+/**
+ * Warns early if no node is listening. The command keeps retrying, because the nodes may still be starting.
+ * Schedules the warning and returns a function that cancels it.
+ */
+function warnIfUnreachable(endpoints: readonly string[], timeoutMs: number): () => void {
+  let cancelled = false;
+  const timer = setTimeout(async () => {
+    const listens = await Promise.all(endpoints.map(isListening));
+    if (cancelled || listens.includes(true)) return;
+    note(
+      `nobody listens at ${endpoints.join(', ')}; trying for ${formatDuration(timeoutMs)}. To start nodes on this machine: ${COMMAND_NAME} local`,
+    );
+  }, PROBE_DELAY_MS);
+  timer.unref();
+  return () => {
+    cancelled = true;
+    clearTimeout(timer);
+  };
+}
+
+/** Returns false only if the connection is refused. After any other error a node may still be listening. */
+function isListening(endpoint: string): Promise<boolean> {
+  const { host, port } = parseAddress(endpoint);
+  return new Promise((resolve) => {
+    const socket = createConnection({ host, port });
+    socket.unref();
+    socket.once('connect', () => {
+      socket.destroy();
+      resolve(true);
+    });
+    socket.once('error', ({ code }: NodeJS.ErrnoException) => resolve(code !== 'ECONNREFUSED'));
+  });
 }

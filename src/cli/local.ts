@@ -1,26 +1,29 @@
 /**
- * `kvorum local`: runs a cluster on this machine, with each node as a child process.
+ * `kvorum local`: runs a cluster on this machine, with each node as a child process. With `--transport nats`
+ * the NATS server is one too.
  *
  * A node that dies is restarted after a pause, so users can kill one to observe failover. The nodes exit when
  * this process exits for any reason.
  */
+
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, openSync } from 'node:fs';
-import { join, relative, resolve } from 'node:path';
+import { createServer } from 'node:net';
+import { delimiter, join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
+import { withFreePort } from '../../transports/server_addresses.ts';
 import { connectAdmin } from '../client/cluster/admin.ts';
 import { resolveTransport } from '../connect.ts';
 import { isError, KvError } from '../foundation/errors.ts';
 import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../real_ports.ts';
+import { NodeDisk } from '../storage/disk/node_disk.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
-import { enforceRightsWithRoot } from './admin/enforce_rights.ts';
+import { enforceRightsWithRoot } from './admin/auth_commands.ts';
 import { authorityFiles, DEFAULT_FOLDER, holderFiles, signingFiles } from './certificates/folder_layout.ts';
 import { COMMAND_NAME } from './command_name.ts';
 import { CLIENT_VARIABLES, NODE_VARIABLES } from './config/variables.ts';
 import { certsDirOf, FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.ts';
-import { isFree, mustBeFree } from './free_address.ts';
-import { LocalBroker } from './local_broker.ts';
 import { fail, note, print, table } from './terminal/output.ts';
 import { onServiceSignals } from './terminal/signals.ts';
 
@@ -183,10 +186,7 @@ class LocalCluster {
 
   async #refuseForeignData(): Promise<void> {
     // Imported lazily, because other commands do not need these modules.
-    const [{ refuseForeignDirectory }, { NodeDisk }] = await Promise.all([
-      import('../storage/disk/foreign_directory.ts'),
-      import('../storage/disk/node_disk.ts'),
-    ]);
+    const { refuseForeignDirectory } = await import('../storage/disk/foreign_directory.ts');
     const disk = new NodeDisk();
     if (!this.#nodes.some(({ data }) => existsSync(join(data, 'node.json'))))
       await refuseForeignDirectory(disk, resolve(this.#options.data), true);
@@ -387,4 +387,92 @@ Try, from another terminal in this folder:
       }
     }, STOP_WAIT_MS).unref();
   }
+}
+
+const NATS_ADDRESS = '127.0.0.1:4222';
+const BROKER_RESTART_PAUSE_MS = 1_000;
+/** Searched in addition to PATH, because Debian installs servers there. */
+const EXTRA_SEARCH_PATHS = ['/usr/local/sbin', '/usr/sbin'];
+
+/**
+ * A shell wrapper that kills the server when the pipe on descriptor 3 closes, so it never outlives its
+ * parent.
+ */
+const EXIT_WITH_PARENT_SCRIPT = '{ read _; kill $$; } <&3 3<&- & exec "$@" 3<&-';
+
+class LocalBroker {
+  /** HOST:PORT. Uses the default NATS port if it is free. */
+  address = '';
+  readonly #binary: string;
+  #child: ChildProcess | undefined;
+  #stopped = false;
+
+  /** @throws KvError UNSUPPORTED if nats-server is not installed */
+  constructor() {
+    const directories = [...(process.env['PATH'] ?? '').split(delimiter), ...EXTRA_SEARCH_PATHS];
+    const found = directories.map((directory) => join(directory, 'nats-server')).find(existsSync);
+    if (found === undefined)
+      throw new KvError(
+        'UNSUPPORTED',
+        'nats-server is not installed; on Debian: apt-get install nats-server, elsewhere: https://nats.io/download',
+      );
+    this.#binary = found;
+  }
+
+  get pid(): number | undefined {
+    return this.#child?.pid;
+  }
+
+  async start(): Promise<void> {
+    this.address = (await isFree(NATS_ADDRESS)) ? NATS_ADDRESS : await withFreePort('127.0.0.1:0');
+    this.#spawn();
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#child?.kill('SIGTERM');
+  }
+
+  #spawn(): void {
+    if (this.#stopped) return;
+    const [host, port] = this.address.split(':') as [string, string];
+    const child = spawn(
+      '/bin/sh',
+      ['-c', EXIT_WITH_PARENT_SCRIPT, 'sh', this.#binary, '-a', host, '-p', port],
+      {
+        stdio: ['ignore', 'ignore', 'ignore', 'pipe'],
+        // Shield the server from Ctrl-C, because the stopping nodes need it to transfer leadership.
+        detached: true,
+      },
+    );
+    this.#child = child;
+    child.on('error', (error) => note(`the NATS server does not start: ${error.message}`));
+    child.on('exit', () => {
+      child.stdio[3]?.destroy();
+      if (this.#stopped) return;
+      note(`the NATS server (pid ${child.pid}) has ended; it is started again`);
+      setTimeout(() => this.#spawn(), BROKER_RESTART_PAUSE_MS);
+    });
+  }
+}
+
+async function isFree(address: string): Promise<boolean> {
+  return mustBeFree(address).then(
+    () => true,
+    () => false,
+  );
+}
+
+/** @throws KvError UNAVAILABLE */
+function mustBeFree(address: string): Promise<void> {
+  const colon = address.lastIndexOf(':');
+  return new Promise((resolve, reject) => {
+    const probe = createServer();
+    probe.once('error', (cause) => {
+      reject(new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, { cause }));
+    });
+    probe.listen(Number(address.slice(colon + 1)), address.slice(0, colon), () =>
+      probe.close(() => resolve()),
+    );
+  });
 }

@@ -225,7 +225,7 @@ function stopOnSignals(
 }
 
 async function warnOfUnknownVariables(): Promise<void> {
-  const { unknownVariables } = await import('./config/environment.ts');
+  const { unknownVariables } = await import('./config/effective_settings.ts');
   for (const line of unknownVariables(process.env)) note(`kvorum: ${line}`);
 }
 

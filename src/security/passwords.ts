@@ -52,7 +52,7 @@ export interface Passwords {
   verify(password: string, hash: Uint8Array | undefined, beforeHash?: () => void): Promise<boolean>;
 }
 
-export interface ScryptOptions {
+interface ScryptOptions {
   readonly logN?: number;
   /** Hash synchronously on this thread. Simulations use this to stay deterministic. */
   readonly onThisThread?: boolean;

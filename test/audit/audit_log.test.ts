@@ -4,7 +4,7 @@
  */
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import { HeadSigner, HeadVerifier } from '../../src/security/audit/head_keys.ts';
+import { HeadSigner, HeadVerifier } from '../../src/security/audit/chain.ts';
 import { verifyLog } from '../../src/security/audit/verify_log.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

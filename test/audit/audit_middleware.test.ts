@@ -6,9 +6,12 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Command, Compare, Operation, PutOp } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
-import { AuditMiddleware, type RecordSink } from '../../src/security/audit/audit_middleware.ts';
+import {
+  AuditMiddleware,
+  type RecordSink,
+  withRecordedWatches,
+} from '../../src/security/audit/audit_middleware.ts';
 import { bytesToAuditText, toAuditText } from '../../src/security/audit/audit_text.ts';
-import { withRecordedWatches } from '../../src/security/audit/recorded_watches.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { certificateUser } from '../../src/service/certificate_user.ts';
 import type { Identity } from '../../src/service/identity.ts';

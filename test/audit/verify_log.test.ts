@@ -8,10 +8,11 @@ import {
   type ChainedRecord,
   chainedLine,
   FIRST_HASH,
+  HeadSigner,
+  HeadVerifier,
   headText,
   parseRecord,
 } from '../../src/security/audit/chain.ts';
-import { HeadSigner, HeadVerifier } from '../../src/security/audit/head_keys.ts';
 import { readHead } from '../../src/security/audit/log_files.ts';
 import { verifyLog } from '../../src/security/audit/verify_log.ts';
 import { firstSeed } from '../budget.ts';

@@ -8,7 +8,7 @@ import {
   ROUND_BYTES,
   ROUND_OBJECTS,
 } from '../../src/backup/archiver/archive_audit.ts';
-import { pruneArchive } from '../../src/backup/archiver/prune_archive.ts';
+import { pruneArchive } from '../../src/backup/archiver/retention.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { type ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
 import { failureOf } from '../outcomes.ts';

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
 import type { RestorePoint } from '../../src/backup/archive/restore_plan.ts';
 import { readArchivedPast } from '../../src/backup/archived_past.ts';
-import { pruneArchive } from '../../src/backup/archiver/prune_archive.ts';
+import { pruneArchive } from '../../src/backup/archiver/retention.ts';
 import { restoreToPointInTime } from '../../src/node/offline/restore.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { ClusterLab, WAIT_MS } from '../node/cluster_lab.ts';

@@ -6,11 +6,10 @@
 import { ArchiveReader, readArchive } from '../../src/backup/archive/archive_reader.ts';
 import type { ArchiveObject, ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import type { RestorePoint } from '../../src/backup/archive/restore_plan.ts';
-import { healthOf } from '../../src/backup/archive_health.ts';
+import { healthOf, verifyArchive } from '../../src/backup/archive_health.ts';
 import { readArchivedPast } from '../../src/backup/archived_past.ts';
 import { Archiver, type ArchiverOptions, type HeldLock } from '../../src/backup/archiver/archiver.ts';
 import type { LogSource } from '../../src/backup/archiver/log_source.ts';
-import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Ports } from '../../src/foundation/ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';

@@ -12,8 +12,14 @@ import {
   segmentName,
   snapshotName,
 } from '../../src/backup/archive/archive_format.ts';
-import { encryptionKeyOf, readEncryptionKey } from '../../src/backup/archive/encryption_key.ts';
-import { KIND_LOG, KIND_PART, openObject, sealObject } from '../../src/backup/archive/sealed_object.ts';
+import {
+  encryptionKeyOf,
+  KIND_LOG,
+  KIND_PART,
+  openObject,
+  readEncryptionKey,
+  sealObject,
+} from '../../src/backup/archive/sealed_object.ts';
 import { decodeSegment, encodeSegment } from '../../src/backup/archive/segment_codec.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Entry } from '../../src/raft/types.ts';

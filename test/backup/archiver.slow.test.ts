@@ -5,7 +5,7 @@
 import * as assert from 'uvu/assert';
 import { ArchiveLease, readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
-import { encryptionKeyOf } from '../../src/backup/archive/encryption_key.ts';
+import { encryptionKeyOf } from '../../src/backup/archive/sealed_object.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';

@@ -3,7 +3,7 @@
  * and a different cluster at the same addresses.
  */
 import * as assert from 'uvu/assert';
-import { ClusterLogSource } from '../../src/backup/archiver/cluster_log_source.ts';
+import { ClusterLogSource } from '../../src/backup/archiver/log_source.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';

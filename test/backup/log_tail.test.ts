@@ -2,9 +2,13 @@
 import * as assert from 'uvu/assert';
 import { generationOf } from '../../src/backup/archive/archive_format.ts';
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
-import { mergeSegments, writeSegment } from '../../src/backup/archiver/archived_log.ts';
-import { LogTail } from '../../src/backup/archiver/log_tail.ts';
-import { type SizedSegment, segmentsToMerge } from '../../src/backup/archiver/merge_plan.ts';
+import {
+  mergeSegments,
+  type SizedSegment,
+  segmentsToMerge,
+  writeSegment,
+} from '../../src/backup/archiver/archived_log.ts';
+import { LogTail } from '../../src/backup/archiver/open_generation.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { LogPage } from '../../src/wire/client/log_page_codec.ts';

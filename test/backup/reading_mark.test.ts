@@ -3,8 +3,8 @@
  */
 import * as assert from 'uvu/assert';
 import { generationOf, parseReader } from '../../src/backup/archive/archive_format.ts';
-import { markReading, READER_MARK_TTL_MS } from '../../src/backup/archive/reading_mark.ts';
-import { probeTarget } from '../../src/backup/archiver/probe_target.ts';
+import { probeTarget } from '../../src/backup/archiver/archiver.ts';
+import { markReading, READER_MARK_TTL_MS } from '../../src/backup/archiver/retention.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -1,6 +1,6 @@
 /** Tests that an incomplete S3 listing does not pass for a complete one. */
 import * as assert from 'uvu/assert';
-import { parseListing } from '../../src/backup/targets/s3_responses.ts';
+import { parseListing } from '../../src/backup/targets/aws_http.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 

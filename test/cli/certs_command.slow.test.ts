@@ -7,14 +7,13 @@ import { X509Certificate } from 'node:crypto';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { writeFiles } from '../../src/cli/certificates/certificate_files.ts';
+import { asText, describeFile, writeFiles } from '../../src/cli/certificates/certificate_files.ts';
 import {
   initFolder,
   issueForClient,
   issueForNode,
   revoke,
 } from '../../src/cli/certificates/certificate_folder.ts';
-import { asText, describeFile } from '../../src/cli/certificates/describe_certificates.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { namesOf } from '../../src/security/certificates/names.ts';
 import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';

@@ -2,7 +2,7 @@
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { damagedObject, generationOf, logFolder } from '../../src/backup/archive/archive_format.ts';
-import { s3Error } from '../../src/backup/targets/s3_responses.ts';
+import { s3Error } from '../../src/backup/targets/aws_http.ts';
 import { adviceFor } from '../../src/cli/terminal/error_advice.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { RESTORE_DIRECTORY } from '../../src/node/directory/node_storage.ts';

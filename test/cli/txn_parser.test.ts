@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';
-import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_parser.ts';
+import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_command.ts';
 import { parseMember } from '../../src/cli/serve.ts';
 import { displayBytes, table } from '../../src/cli/terminal/output.ts';
 import { KvError } from '../../src/foundation/errors.ts';

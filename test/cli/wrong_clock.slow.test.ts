@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { ClusterLogSource } from '../../src/backup/archiver/cluster_log_source.ts';
+import { ClusterLogSource } from '../../src/backup/archiver/log_source.ts';
 import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import type { Store } from '../../src/client/types/store_types.ts';

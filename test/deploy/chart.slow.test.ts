@@ -9,7 +9,7 @@ import type { Deployment, StatefulSet } from 'kubernetes-types/apps/v1.js';
 import type { EnvVar, PodSpec } from 'kubernetes-types/core/v1.js';
 import * as assert from 'uvu/assert';
 import { parse } from 'yaml';
-import { unknownVariables } from '../../src/cli/config/environment.ts';
+import { unknownVariables } from '../../src/cli/config/effective_settings.ts';
 import { requireBinaries } from '../binaries.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

@@ -9,7 +9,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { parse } from 'yaml';
-import { environmentSettings, unknownVariables } from '../../src/cli/config/environment.ts';
+import { environmentSettings, unknownVariables } from '../../src/cli/config/effective_settings.ts';
 import { parseMembers } from '../../src/cli/serve.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';

@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';
-import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_parser.ts';
+import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_command.ts';
 import { parseMember } from '../../src/cli/serve.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';

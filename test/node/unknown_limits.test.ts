@@ -1,7 +1,7 @@
 /** Tests the offline replay of entries that name no limits, as release 0.1.0 wrote them. */
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { offlineConfig } from '../../src/cli/recovery/offline_config.ts';
+import { offlineConfig } from '../../src/cli/config/setting_options.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Command } from '../../src/kv/model/command.ts';
 import { type OfflineConfig, OfflineStore } from '../../src/node/offline/offline_store.ts';

@@ -6,7 +6,7 @@
  */
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { Archiver } from '../../src/backup/archiver/archiver.ts';
-import { ClusterLogSource } from '../../src/backup/archiver/cluster_log_source.ts';
+import { ClusterLogSource } from '../../src/backup/archiver/log_source.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { KvError, messageOf } from '../../src/foundation/errors.ts';
 import type { LogFields, Logger } from '../../src/foundation/observability/logger.ts';

@@ -1,7 +1,7 @@
 /** Runs `kvorum restore --from` and `kvorum backup verify`, and judges what they return. */
 import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
+import { verifyArchive } from '../../src/backup/archive_health.ts';
 import { readArchivedPast } from '../../src/backup/archived_past.ts';
-import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { DEFAULT_BUMP_REVISION } from '../../src/node/offline/raised_revision.ts';
 import type { NewDirectoryOptions } from '../../src/node/offline/restore.ts';

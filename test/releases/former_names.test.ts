@@ -1,8 +1,11 @@
 /** Public names work in their current and their former spelling. */
 
 import * as assert from 'uvu/assert';
-import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
-import { environmentSettings, unknownVariables } from '../../src/cli/config/environment.ts';
+import {
+  effectiveSettings,
+  environmentSettings,
+  unknownVariables,
+} from '../../src/cli/config/effective_settings.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { open, type StoreUpkeep } from '../../src/index.ts';
 import { simConfig } from '../../src/sim/machines/sim_config.ts';

@@ -230,7 +230,7 @@ export const LAYERS: readonly Layer[] = [
       'src/foundation/nats/',
       'src/security/tls/',
       'src/security/certificates/names.ts',
-      'src/security/certificates/object_ids.ts',
+      'src/security/certificates/x509.ts',
       INSTRUMENTS,
     ],
     mayImportTypes: ['src/raft/types.ts', 'src/foundation/streams/byte_stream.ts'],

@@ -1,7 +1,6 @@
 /** Tests that using a token extends its lifetime. */
 import * as assert from 'uvu/assert';
-import { SlidingTokenCache } from '../../src/security/sliding_token_cache.ts';
-import { signToken } from '../../src/security/tokens.ts';
+import { SlidingTokenCache, signToken } from '../../src/security/tokens.ts';
 import { test } from '../suite.ts';
 
 const TTL_MS = 1_000;

@@ -5,7 +5,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { withStore } from '../../src/cli/endpoints.ts';
-import { HeadVerifier } from '../../src/security/audit/head_keys.ts';
+import { HeadVerifier } from '../../src/security/audit/chain.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';

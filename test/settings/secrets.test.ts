@@ -3,9 +3,12 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
-import { environmentSettings, variableOf } from '../../src/cli/config/environment.ts';
-import { settingsAsJson, settingsAsYaml } from '../../src/cli/config/format_settings.ts';
+import { settingsAsJson, settingsAsYaml } from '../../src/cli/config/config_file.ts';
+import {
+  effectiveSettings,
+  environmentSettings,
+  variableOf,
+} from '../../src/cli/config/effective_settings.ts';
 import { knownSettings } from '../../src/cli/config/known_settings.ts';
 import { hideSecrets } from '../../src/cli/hidden_arguments.ts';
 import { KvError } from '../../src/foundation/errors.ts';

@@ -3,8 +3,7 @@
  * rejected.
  */
 import * as assert from 'uvu/assert';
-import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
-import { environmentSettings } from '../../src/cli/config/environment.ts';
+import { effectiveSettings, environmentSettings } from '../../src/cli/config/effective_settings.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { clientTlsMode } from '../../src/wiring/server/security/client_tls.ts';
 import { warnOfInsecurePorts } from '../../src/wiring/server/security/server_security.ts';

@@ -12,7 +12,7 @@
  *
  * G is NNNNNNNN-CCCCCCCCCCCCCCCC: a counter from 1 and the cluster id in hexadecimal. A generation is one
  * history of one cluster, so log indexes are unique within it. A reader marker shows that a restore is using
- * the snapshot at INDEX (reading_mark.ts). TERM is the term of the archive lease (archive_lease.ts) under
+ * the snapshot at INDEX (retention.ts). TERM is the term of the archive lease (archive_lease.ts) under
  * which the object was written. A damage marker says that the segment or snapshot NAME with the modification
  * time MODIFIED is unusable, so it lapses when that object is written again.
  *
@@ -72,7 +72,7 @@ export interface ArchivedSnapshot {
 }
 
 /** Identifies a snapshot. Each lease holder writes at most one snapshot per index. */
-export type SnapshotId = Pick<ArchivedSnapshot, 'generation' | 'index' | 'leaseTerm'>;
+type SnapshotId = Pick<ArchivedSnapshot, 'generation' | 'index' | 'leaseTerm'>;
 
 const padded = (value: number, digits: number): string => String(value).padStart(digits, '0');
 

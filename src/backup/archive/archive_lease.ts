@@ -12,8 +12,7 @@ import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { LEASES, leaseName, parseLeaseTerm } from './archive_format.ts';
-import { type ArchiveTarget, deleteIfAllowed } from './archive_target.ts';
-import { encodeChecked, readChecked } from './checked_json.ts';
+import { type ArchiveTarget, deleteIfAllowed, encodeChecked, readChecked } from './archive_target.ts';
 
 /** How many of the most recent lease objects are retained. */
 const RETAINED_TERMS = 3;
@@ -81,7 +80,7 @@ async function leaseTerms(target: ArchiveTarget): Promise<number[]> {
   return terms.sort((one, other) => one - other);
 }
 
-export interface ArchiveLeaseOptions {
+interface ArchiveLeaseOptions {
   readonly target: ArchiveTarget;
   readonly clock: Clock;
   readonly id: string;

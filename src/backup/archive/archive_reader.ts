@@ -26,9 +26,9 @@ import {
 import { type ArchiveStatus, readArchiveStatus } from './archive_lease.ts';
 import type { ArchiveObject, ArchiveTarget } from './archive_target.ts';
 import { type Coverage, coverageOf } from './coverage.ts';
-import type { EncryptionKey } from './encryption_key.ts';
 import { type GenerationRecord, readRecords } from './generation_record.ts';
 import { planRestore, type RestorePlan, type RestorePoint } from './restore_plan.ts';
+import type { EncryptionKey } from './sealed_object.ts';
 import {
   isEncrypted,
   KIND_LOG,

@@ -8,7 +8,7 @@ import * as z from 'zod';
 import { areValidTerms, type Lineage } from '../../wire/messages/lineage.ts';
 import { recordNames } from './archive_format.ts';
 import type { ArchiveTarget } from './archive_target.ts';
-import { encodeChecked, readChecked } from './checked_json.ts';
+import { encodeChecked, readChecked } from './archive_target.ts';
 
 /** How far a generation was archived. */
 export interface GenerationEnd {

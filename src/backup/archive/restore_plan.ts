@@ -15,10 +15,12 @@ import {
   type Coverage,
   contiguousSegments,
   continues,
+  describeGeneration,
+  historiesOf,
+  noSnapshotText,
   pointOf,
   type RestorableRange,
 } from './coverage.ts';
-import { describeGeneration, historiesOf, noSnapshotText } from './histories.ts';
 
 /** The point to restore to. Set either `timeMs` or `revision`, or neither for the latest state. */
 export interface RestorePoint {

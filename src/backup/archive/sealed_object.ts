@@ -1,6 +1,6 @@
 /**
  * The encoding of an archive object: a header, the optionally compressed and encrypted content, and a
- * checksum.
+ * checksum. A key file holds 32 bytes, either raw, hexadecimal or base64.
  *
  *     object := magic "KVARCH\r\n" version:u16(1) kind:u8 compression:u8 encryption:u8
  *               0:u8 0:u8 0:u8 contentBytes:u64
@@ -12,15 +12,18 @@
  * Invariants:
  * - The SHA-256 covers all preceding bytes, so corruption is detectable without the key.
  * - The GCM tag also covers the header and the object name, so one object cannot be substituted for another.
+ * - A key file's content never appears in messages.
  */
 import { createCipheriv, createDecipheriv, createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { gunzip, gzip } from 'node:zlib';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Random } from '../../foundation/ports.ts';
+import { checkPrivateFile } from '../../foundation/private_file.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { damagedObject } from './archive_format.ts';
-import { type EncryptionKey, KEY_ID_BYTES } from './encryption_key.ts';
 
 const MAGIC = Buffer.from('KVARCH\r\n', 'latin1');
 const VERSION = 1;
@@ -135,4 +138,41 @@ function withDigest(parts: readonly Uint8Array[]): Uint8Array {
   const hash = createHash('sha256');
   for (const part of parts) hash.update(part);
   return Buffer.concat([...parts, hash.digest()]);
+}
+
+const KEY_BYTES = 32;
+const KEY_ID_BYTES = 8;
+
+export interface EncryptionKey {
+  readonly bytes: Uint8Array;
+  /** A fingerprint stored in each object. It identifies the key without revealing it. */
+  readonly id: Uint8Array;
+}
+
+/** @throws KvError CONFIG_INVALID */
+export function readEncryptionKey(path: string): EncryptionKey {
+  checkPrivateFile(path);
+  let content: Buffer;
+  try {
+    content = readFileSync(path);
+  } catch (cause) {
+    throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { file: path } });
+  }
+  const bytes = keyBytes(content);
+  if (bytes !== undefined) return encryptionKeyOf(bytes);
+  const message = `${path} holds no key: it must be 32 bytes in hexadecimal or base64 (make one with: openssl rand -hex 32)`;
+  throw new KvError('CONFIG_INVALID', message, { details: { file: path } });
+}
+
+/** REQUIRES: the key is 32 bytes long. */
+export function encryptionKeyOf(bytes: Uint8Array): EncryptionKey {
+  const id = createHash('sha256').update('kvorum archive key id').update(bytes).digest();
+  return { bytes, id: id.subarray(0, KEY_ID_BYTES) };
+}
+
+function keyBytes(content: Buffer): Uint8Array | undefined {
+  const text = decodeTextFile(content).trim();
+  if (/^[0-9a-f]{64}$/i.test(text)) return Buffer.from(text, 'hex');
+  if (/^[A-Za-z0-9+/_-]{43}=?$/.test(text)) return Buffer.from(text, 'base64');
+  return content.length === KEY_BYTES ? content : undefined;
 }

@@ -9,7 +9,7 @@
  */
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
-import type { Ports } from '../../foundation/ports.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { EMPTY_LINEAGE } from '../../wire/messages/lineage.ts';
 import {
   type ArchivedSnapshot,
@@ -22,13 +22,11 @@ import type { ListedArchive } from '../archive/archive_reader.ts';
 import type { ArchivePoint } from '../archive/coverage.ts';
 import { writeRecord } from '../archive/generation_record.ts';
 import { type ArchiveAudit, AUDIT_INTERVAL_MS, type AuditOptions } from './archive_audit.ts';
-import { mergeSegments } from './archived_log.ts';
+import { mergeSegments, type SizedSegment } from './archived_log.ts';
 import { HistoryAnchor, type Probe } from './history_anchor.ts';
 import type { LogSource } from './log_source.ts';
-import type { SizedSegment } from './merge_plan.ts';
 import type { OpenGeneration } from './open_generation.ts';
-import { pause } from './pause.ts';
-import { pruneArchive } from './prune_archive.ts';
+import { pruneArchive } from './retention.ts';
 import { writeSnapshot } from './snapshot_writer.ts';
 
 export const FIRST_RETRY_MS = 500;
@@ -278,4 +276,22 @@ export class ArchiveMaintenance {
     this.#prunedMs = atMs;
     if (removed.length > 0) logger.info('removed expired backup objects', { objects: removed.length });
   }
+}
+
+/** Sleeps for `ms`, or until the signal aborts. */
+export async function pause(
+  { timers }: Pick<Ports, 'timers'>,
+  ms: number,
+  signal: AbortSignal,
+): Promise<void> {
+  if (signal.aborted) return;
+  let timer: TimerHandle | undefined;
+  let wake = (): void => undefined;
+  await new Promise<void>((resolve) => {
+    wake = () => resolve();
+    timer = timers.after(ms, wake);
+    signal.addEventListener('abort', wake);
+  });
+  timer?.cancel();
+  signal.removeEventListener('abort', wake);
 }

@@ -21,12 +21,12 @@ import {
   type LogCopier,
   logProblem,
   type MaintenanceOptions,
+  pause,
   retryDelayMs,
 } from './archive_maintenance.ts';
 import { writeSegment } from './archived_log.ts';
 import { TRIES_PER_MEMBER, type Verdict } from './history_anchor.ts';
 import { type OpenGeneration, openGeneration } from './open_generation.ts';
-import { pause } from './pause.ts';
 
 const MIB = 1024 * 1024;
 const PAGE_BYTES = MIB;

@@ -7,15 +7,15 @@
  * - An unreachable target or cluster is retried until the signal aborts.
  */
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import type { TimerHandle } from '../../foundation/ports.ts';
+import type { Random, TimerHandle } from '../../foundation/ports.ts';
 import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
 import { parseGeneration } from '../archive/archive_format.ts';
 import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';
+import { type ArchiveTarget, deleteIfAllowed } from '../archive/archive_target.ts';
 import { readRecords } from '../archive/generation_record.ts';
 import { ClockRecorder } from '../clock_record.ts';
+import { pause } from './archive_maintenance.ts';
 import { ArchiveSession, isFatalError, type SessionOptions } from './archive_session.ts';
-import { pause } from './pause.ts';
-import { probeTarget } from './probe_target.ts';
 
 const RETRY_MS = 2_000;
 /** Without conditional writes: how long a rival's write of the same lease may take to arrive. */
@@ -44,7 +44,7 @@ export interface ArchiverOptions
 }
 
 /** `standby` means that another archiver holds the lease. */
-export type ArchiverState = 'starting' | 'standby' | 'archiving' | 'stopped';
+type ArchiverState = 'starting' | 'standby' | 'archiving' | 'stopped';
 
 export class Archiver {
   readonly #options: ArchiverOptions;
@@ -273,4 +273,44 @@ export class Archiver {
     if (problem !== this.#lastProblem) this.#options.logger.warn(what, { error });
     this.#lastProblem = problem;
   }
+}
+
+interface TargetCapabilities {
+  /** True if a conditional PUT fails when the object exists. Some stores ignore or reject the condition. */
+  readonly isConditional: boolean;
+  /** Why deletes fail, or undefined if they work. */
+  readonly undeletable: string | undefined;
+}
+
+/**
+ * Checks at startup that a target supports writing, reading, listing, deleting and conditional writes.
+ * @throws KvError if the target cannot hold an archive
+ */
+export async function probeTarget(target: ArchiveTarget, random: Random): Promise<TargetCapabilities> {
+  const name = `probe/${Buffer.from(random.bytes(8)).toString('hex')}`;
+  const isConditional = await writeProbe(target, name);
+  const found = await target.get(name);
+  const names: string[] = [];
+  for await (const object of target.list('probe/')) names.push(object.name);
+  if (found === undefined || !names.includes(name))
+    throw new KvError('UNAVAILABLE', `${target.displayName} does not give back what was just written`);
+  return { isConditional, undeletable: await deleteIfAllowed(target, name) };
+}
+
+/** Writes the object. Returns whether the target enforces conditional writes. */
+async function writeProbe(target: ArchiveTarget, name: string): Promise<boolean> {
+  const bytes = Buffer.from('probe\n');
+  try {
+    if (await target.putIfAbsent(name, bytes))
+      return !(await target.putIfAbsent(name, Buffer.from('second\n')));
+  } catch (error) {
+    if (!(error instanceof KvError) || error.code !== 'INVALID_ARGUMENT') throw error;
+    // If the condition was not what the store rejected, this fails too.
+    await target.put(name, bytes);
+    return false;
+  }
+  throw new KvError(
+    'UNAVAILABLE',
+    `${target.displayName} refuses an object that is not there as one that is`,
+  );
 }

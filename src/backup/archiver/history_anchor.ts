@@ -38,7 +38,7 @@ export interface Witness {
   readonly timeMs?: number;
 }
 
-export interface AnchorPoint {
+interface AnchorPoint {
   readonly clusterId: string;
   readonly index: number;
   /** 0 if unknown. */

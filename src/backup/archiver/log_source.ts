@@ -1,6 +1,23 @@
-/** The interface through which the archiver reads from a cluster. */
+/**
+ * The interface through which the archiver fetches a cluster's log and snapshots, and its implementation over
+ * the client protocol.
+ *
+ * Invariant: a snapshot comes from the same cluster as the last page. A client is bound to one cluster. If a
+ * different cluster responds at its addresses (after a restore), the next page request creates a new client.
+ */
+
+import { plainCall } from '../../client/cluster/call.ts';
+import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
+import { snapshotOfCluster } from '../../client/cluster/cluster_snapshot.ts';
 import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
-import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import {
+  type LogPage,
+  type LogPageRequest,
+  readLogPage,
+  writeLogPageRequest,
+} from '../../wire/client/log_page_codec.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 export interface LogSource {
@@ -14,4 +31,58 @@ export interface LogSource {
   snapshot(signal: AbortSignal): Promise<StoreSnapshot>;
   /** Fetches the status of every reachable member. Without it, the archive records no wrong clock. */
   statuses?(signal: AbortSignal): Promise<readonly NodeStatus[]>;
+}
+
+/** The response timeout, added to the time that the node may wait for a new entry. */
+const RESPONSE_TIMEOUT_MS = 10_000;
+const RECONNECT_CODES: ReadonlySet<string> = new Set(['CLUSTER_MISMATCH', 'CLOSED']);
+
+export class ClusterLogSource implements LogSource {
+  readonly #connect: () => ClusterClient;
+  readonly #reader: string;
+  #client: ClusterClient | undefined;
+  /** A separate client, because only a page request may bind `#client` to a cluster. */
+  #statusClient: ClusterClient | undefined;
+
+  /** @param reader An id shared by all archivers of one archive, because they share their progress. */
+  constructor(connect: () => ClusterClient, reader: string) {
+    this.#connect = connect;
+    this.#reader = reader;
+  }
+
+  async page(request: Omit<LogPageRequest, 'reader'>, signal: AbortSignal): Promise<LogPage> {
+    this.#client ??= this.#connect();
+    const attemptTimeoutMs = request.waitMs + RESPONSE_TIMEOUT_MS;
+    const call = plainCall({
+      ...{ opcode: OPCODE.ARCHIVE_LOG, attemptTimeoutMs },
+      write: (writer) => writeLogPageRequest(writer, { ...request, reader: this.#reader }),
+      read: (reader) => readLogPage(reader, request.from),
+    });
+    try {
+      return await this.#client.call(call, { signal, timeoutMs: attemptTimeoutMs });
+    } catch (error) {
+      if (!(error instanceof KvError)) throw error;
+      if (RECONNECT_CODES.has(error.code)) this.close();
+      if (error.code !== 'UNSUPPORTED') throw error;
+      const message = 'a node is of a release that knows no continuous backup: upgrade the cluster';
+      throw new KvError('UNSUPPORTED', message, { cause: error });
+    }
+  }
+
+  async snapshot(signal: AbortSignal): Promise<StoreSnapshot> {
+    if (this.#client === undefined) throw new KvError('UNAVAILABLE', 'the cluster is not known yet');
+    return snapshotOfCluster(this.#client, { signal });
+  }
+
+  async statuses(signal: AbortSignal): Promise<readonly NodeStatus[]> {
+    this.#statusClient ??= this.#connect();
+    return this.#statusClient.callByName('clusterStatus', [], { signal });
+  }
+
+  close(): void {
+    this.#client?.close();
+    this.#client = undefined;
+    this.#statusClient?.close();
+    this.#statusClient = undefined;
+  }
 }

@@ -1,5 +1,6 @@
 /**
- * Decides which archive objects may be deleted. Does no I/O.
+ * Decides which archive objects may be deleted, and deletes them. A restore marks its snapshot as in use, so
+ * that neither it nor any later object is deleted.
  *
  * Invariants:
  * - Every restorable point within the last `keepMs` stays restorable.
@@ -7,7 +8,12 @@
  * - Unusable objects do not count as copies, and the records of generations are never deleted.
  * - One extra snapshot and its log are kept, for a restore that began just before they expired.
  * - Objects that a restore has marked as in use are kept.
+ * - A marker expires after `READER_MARK_TTL_MS` and is renewed until it is released, so a killed restore does
+ *   not block retention for long.
  */
+
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import {
   type ArchivedSnapshot,
   damageMarkerName,
@@ -17,17 +23,18 @@ import {
   parseReader,
   parseSegment,
   parseSnapshot,
+  readerName,
 } from '../archive/archive_format.ts';
-import type { ArchiveObject } from '../archive/archive_target.ts';
+import { readArchive } from '../archive/archive_reader.ts';
+import { type ArchiveObject, type ArchiveTarget, deleteIfAllowed } from '../archive/archive_target.ts';
 import { type ArchivedGeneration, type Coverage, continues, coverageOf } from '../archive/coverage.ts';
-import { READER_MARK_TTL_MS } from '../archive/reading_mark.ts';
 
 /** How long the inputs of a merge are kept, because a running restore may still need them. */
 const MERGED_GRACE_MS = 60 * 60_000;
 /** How long parts without a manifest are kept. Their snapshot is either still being written or has failed. */
 const ABANDONED_PARTS_MS = 24 * 60 * 60_000;
 
-export interface RetentionOptions {
+interface RetentionOptions {
   /** How far back the archive must stay restorable. */
   readonly keepMs: number;
   /** Wall-clock time. */
@@ -135,4 +142,53 @@ function supersededSegments(
     else widest = segment;
   }
   return removable;
+}
+
+/** Returns the names of the deleted objects. With `dryRun`, returns them without deleting. */
+export async function pruneArchive(
+  target: ArchiveTarget,
+  options: RetentionOptions & { readonly dryRun?: boolean },
+  signal?: AbortSignal,
+): Promise<string[]> {
+  const { objects, coverage } = await readArchive(target, '');
+  const removable = removableObjects(objects, options, coverage);
+  if (options.dryRun === true) return removable;
+  const removed: string[] = [];
+  for (const name of removable) {
+    if (signal?.aborted === true) break;
+    await target.delete(name);
+    removed.push(name);
+  }
+  return removed;
+}
+
+/** The lifetime of a marker, measured from the storage system's modification time. */
+export const READER_MARK_TTL_MS = 60 * 60_000;
+const RENEW_MS = READER_MARK_TTL_MS / 6;
+
+/**
+ * Writes a marker and returns a function that releases it. Call this before reading the first object. With
+ * read-only access or a full disk no marker is written, and the restore relies on the extra snapshot that
+ * retention keeps.
+ */
+export async function markReading(
+  target: ArchiveTarget,
+  snapshot: ArchivedSnapshot,
+  ports: Ports,
+): Promise<() => Promise<void>> {
+  const name = readerName(snapshot, Buffer.from(ports.random.bytes(8)).toString('hex'));
+  const write = (): Promise<void> => target.put(name, Buffer.from('reading\n'));
+  try {
+    await write();
+  } catch (error) {
+    if (error instanceof KvError && ['PERMISSION_DENIED', 'NO_SPACE'].includes(error.code))
+      return async () => undefined;
+    throw error;
+  }
+  // Ignore a failed renewal: several more follow before the marker expires.
+  const timer = ports.timers.every(RENEW_MS, () => void write().catch(() => undefined));
+  return async () => {
+    timer.cancel();
+    await deleteIfAllowed(target, name);
+  };
 }

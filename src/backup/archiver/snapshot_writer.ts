@@ -25,8 +25,7 @@ import {
   type SealOptions,
   sealObject,
 } from '../archive/sealed_object.ts';
-import { checkSnapshot } from '../archive/snapshot_check.ts';
-import { encodeParts, type SnapshotParts } from '../archive/snapshot_parts.ts';
+import { checkSnapshot, encodeParts, type SnapshotParts } from '../archive/snapshot_parts.ts';
 
 const PART_BYTES = 16 * 1024 * 1024;
 
@@ -35,7 +34,7 @@ export interface SnapshotSource {
   readonly chunks: AsyncIterable<Uint8Array>;
 }
 
-export interface WriteSnapshotOptions {
+interface WriteSnapshotOptions {
   readonly generation: string;
   readonly leaseTerm: number;
   /**

@@ -12,10 +12,17 @@ import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
+import {
+  exchange,
+  type HttpRequest,
+  type HttpResponse,
+  hasStaleCredentials,
+  parseListing,
+  s3Error,
+  signRequest,
+} from './aws_http.ts';
 import { authoritiesOf, awsHost, type Environment, endpointOf, regionOf } from './aws_settings.ts';
-import { exchange, type HttpRequest, type HttpResponse, signRequest } from './http_exchange.ts';
 import { CredentialSource } from './s3_credentials.ts';
-import { hasStaleCredentials, parseListing, s3Error } from './s3_responses.ts';
 
 const MAX_ATTEMPTS = 7;
 const BASE_BACKOFF_MS = 100;
@@ -27,7 +34,7 @@ const LIST_BYTES = 1024 * 1024;
 /** Statuses of a conditional PUT when the object exists or is being written concurrently. */
 const CONFLICT_STATUSES: ReadonlySet<number> = new Set([409, 412]);
 
-export interface S3Location {
+interface S3Location {
   readonly bucket: string;
   /** The prefix of all object names. Either empty or ending with a slash. */
   readonly root: string;

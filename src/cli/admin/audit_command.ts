@@ -12,8 +12,12 @@ import { KvError, messageOf } from '../../foundation/errors.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { ChainedRecord } from '../../security/audit/chain.ts';
+import { HeadVerifier, headText } from '../../security/audit/chain.ts';
+import { isDenial } from '../../security/audit/denials.ts';
+import { type LogLine, logLines, readHead } from '../../security/audit/log_files.ts';
 import type { RecordPosition, VerifyResult } from '../../security/audit/verify_log.ts';
-import { DiskError } from '../../storage/disk/disk.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { signingFiles } from '../certificates/folder_layout.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { fail, print, printJson } from '../terminal/output.ts';
@@ -78,11 +82,6 @@ export function addAuditCommands(program: Command): void {
     )
     .argument('<directory>', 'the folder of the log')
     .action(async (directory: string) => {
-      const [{ readHead }, { NodeDisk }, { headText }] = await Promise.all([
-        import('../../security/audit/log_files.ts'),
-        import('../../storage/disk/node_disk.ts'),
-        import('../../security/audit/chain.ts'),
-      ]);
       const head = await readHead(new NodeDisk(), directory).catch((error) =>
         Promise.reject(toUserError(error)),
       );
@@ -99,10 +98,6 @@ export function addAuditCommands(program: Command): void {
     .option('--operation <name>', 'only these: put, login, ...')
     .option('--denied', 'only what was denied')
     .action(async (directory: string, { user, since, operation, denied }: ShowFlags) => {
-      const [{ readRecords, recordText }, { NodeDisk }] = await Promise.all([
-        import('./audit_records.ts'),
-        import('../../storage/disk/node_disk.ts'),
-      ]);
       const filter = {
         user,
         sinceMs: since === undefined ? undefined : parseSince(since),
@@ -141,11 +136,7 @@ function keysOfFolder(globals: GlobalOptions): string[] {
 }
 
 async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResult> {
-  const [{ verifyLog }, { HeadVerifier }, { NodeDisk }] = await Promise.all([
-    import('../../security/audit/verify_log.ts'),
-    import('../../security/audit/head_keys.ts'),
-    import('../../storage/disk/node_disk.ts'),
-  ]);
+  const { verifyLog } = await import('../../security/audit/verify_log.ts');
   const keys = flags.key.map((file) => new HeadVerifier(readKey(file), file));
   const result = await verifyLog(new NodeDisk(), directory, { keys, heads: flags.head.map(parseHead) });
   if (result.records > 0 || flags.head.length > 0) return result;
@@ -194,4 +185,102 @@ function toUserError(error: unknown): unknown {
   return new KvError(error.code === 'NOT_FOUND' ? 'NOT_FOUND' : 'INVALID_ARGUMENT', error.message, {
     cause: error,
   });
+}
+
+/** The record fields from docs/formats/audit.md. They are typed `unknown` because the file is untrusted. */
+interface Fields {
+  readonly time?: unknown;
+  readonly event?: unknown;
+  readonly user?: unknown;
+  readonly door?: unknown;
+  readonly address?: unknown;
+  readonly operation?: unknown;
+  readonly keys?: unknown;
+  readonly ranges?: unknown;
+  readonly result?: unknown;
+}
+
+interface RecordFilter {
+  readonly user?: string | undefined;
+  readonly sinceMs?: number | undefined;
+  readonly operation?: string | undefined;
+  readonly denied?: boolean | undefined;
+}
+
+/** Yields the matching records. Skips malformed lines, which `kvorum audit verify` reports. */
+export async function* readRecords(
+  disk: Disk,
+  directory: string,
+  filter: RecordFilter,
+): AsyncGenerator<{ readonly line: string; readonly fields: Fields }> {
+  for await (const lines of logLines(disk, directory)) {
+    for (const line of lines) {
+      const fields = fieldsOf(line);
+      if (fields !== undefined && matchesFilter(fields, filter))
+        yield { line: line.bytes.toString(), fields };
+    }
+  }
+}
+
+function fieldsOf({ bytes, isComplete }: LogLine): Fields | undefined {
+  if (!isComplete) return undefined;
+  try {
+    const parsed: unknown = JSON.parse(bytes.toString());
+    return typeof parsed === 'object' && parsed !== null ? { ...parsed } : undefined;
+  } catch {
+    // The line is not valid JSON, so skip it.
+    return undefined;
+  }
+}
+
+function matchesFilter(fields: Fields, { user, sinceMs, operation, denied }: RecordFilter): boolean {
+  return (
+    (user === undefined || fields.user === user) &&
+    (operation === undefined || fields.operation === operation) &&
+    (denied !== true || isDenial(fields.result)) &&
+    (sinceMs === undefined || Date.parse(String(fields.time)) >= sinceMs)
+  );
+}
+
+/**
+ * Fields left out of the trailing `name=value` list, because they have their own column or are not displayed.
+ */
+const FIXED_FIELDS: readonly string[] = [
+  'sequence',
+  'time',
+  'event',
+  'user',
+  'by',
+  'door',
+  'address',
+  'operation',
+  'keys',
+  'ranges',
+  'result',
+  'hash',
+  'previous',
+  'signature',
+];
+
+/** `2026-12-24T08:00:00.000Z  ann  rest 10.0.0.7  put app/x  OK  revision=12 tookMs=1.2` */
+export function recordText(fields: Fields): string {
+  const { time, event, user, door, address, operation, keys, ranges, result } = fields;
+  const parts = [String(time)];
+  if (event === 'call') {
+    parts.push(user === undefined ? '-' : String(user), [door ?? '-', address].filter(isDefined).join(' '));
+    parts.push([operation, ...listOf(keys), ...listOf(ranges).map(rangeText)].join(' '), String(result));
+  } else parts.push(`[${[event, operation].filter(isDefined).join(' ')}]`);
+  const others = Object.entries(fields).filter(([name]) => !FIXED_FIELDS.includes(name));
+  parts.push(others.map(([name, value]) => `${name}=${formatValue(value)}`).join(' '));
+  return parts.join('  ').trimEnd();
+}
+
+const isDefined = (value: unknown): boolean => value !== undefined;
+const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
+const formatValue = (value: unknown): string =>
+  typeof value === 'object' ? JSON.stringify(value) : String(value);
+
+function rangeText(range: unknown): string {
+  const { from, to }: { readonly from?: unknown; readonly to?: unknown } = Object(range);
+  return `[${String(from)}, ${to === undefined ? 'the end' : String(to)})`;
 }

@@ -1,12 +1,19 @@
-/** `kvorum auth`, `user` and `role`: manage users, roles and permissions. */
+/**
+ * `kvorum auth`, `user` and `role`: manage users, roles and permissions.
+ *
+ * Invariant: a new root has no password, but only once the caller's certificate has been seen to act as root.
+ */
 
+import { randomUUID } from 'node:crypto';
 import type { Command } from 'commander';
 import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
+import { ROOT } from '../../kv/model/auth_types.ts';
 import { ACTIONS, type AdminAction, parseAction } from '../../wire/commands/actions.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { askPassword, canPrompt } from '../terminal/ask_password.ts';
+import { askPassword, canPrompt, firstLineOfInput } from '../terminal/input.ts';
 import {
   deleteAliases,
   displayBytes,
@@ -16,8 +23,6 @@ import {
   printJson,
   table,
 } from '../terminal/output.ts';
-import { firstLineOfInput } from '../terminal/standard_input.ts';
-import { enforceRightsWithRoot } from './enforce_rights.ts';
 
 interface PasswordFlags {
   /** False with `--no-password`. */
@@ -40,15 +45,12 @@ export function addAuthCommands(program: Command): void {
     if (globals().json) printJson({ ok: true });
     else print(oneLine(what));
   };
-  addAuth(program, globals, reportSuccess);
-  addUser(program, globals, reportSuccess);
-  addRole(program, globals, reportSuccess);
-}
+  const change = (call: (auth: Store['auth']) => Promise<unknown>, success: string): Promise<void> =>
+    withStore(globals(), async ({ auth }) => {
+      await call(auth);
+      reportSuccess(success);
+    });
 
-type Globals = () => GlobalOptions;
-type ReportSuccess = (what: string) => void;
-
-function addAuth(program: Command, globals: Globals, reportSuccess: ReportSuccess): void {
   const auth = program.command('auth').description('enforce rights, or stop enforcing them');
   auth
     .command('enable')
@@ -65,12 +67,7 @@ function addAuth(program: Command, globals: Globals, reportSuccess: ReportSucces
   auth
     .command('disable')
     .description('everybody may do everything')
-    .action(() =>
-      withStore(globals(), async (store) => {
-        await store.auth.disable();
-        reportSuccess('rights are not enforced');
-      }),
-    );
+    .action(() => change((auth) => auth.disable(), 'rights are not enforced'));
   auth
     .command('status')
     .description('whether rights are enforced')
@@ -85,53 +82,38 @@ function addAuth(program: Command, globals: Globals, reportSuccess: ReportSucces
     'after',
     '\nExample:\n  kvorum user add root --password-stdin\n  kvorum user grant-role root root\n  kvorum auth enable\n  kvorum --user root user list',
   );
-}
 
-function addUser(program: Command, globals: Globals, reportSuccess: ReportSuccess): void {
   const user = program.command('user').description('users, their passwords and roles');
   withPasswordOptions(user.command('add').description('add a user').argument('<name>')).action(
     async (name: string, flags: PasswordFlags) => {
       const password = await passwordOf(flags);
-      await withStore(globals(), (store) => store.auth.addUser(name, password));
-      reportSuccess(`added user ${name}`);
+      await change((auth) => auth.addUser(name, password), `added user ${name}`);
     },
   );
   withPasswordOptions(
     user.command('passwd').description('give a user another password').argument('<name>'),
   ).action(async (name: string, flags: PasswordFlags) => {
     const password = await passwordOf(flags);
-    await withStore(globals(), (store) => store.auth.changePassword(name, password));
-    reportSuccess(`user ${name} has another password`);
+    await change((auth) => auth.changePassword(name, password), `user ${name} has another password`);
   });
   user
     .command('delete')
     .aliases(deleteAliases('delete'))
     .argument('<name>')
-    .action((name: string) =>
-      withStore(globals(), async (store) => {
-        await store.auth.deleteUser(name);
-        reportSuccess(`deleted user ${name}`);
-      }),
-    );
+    .action((name: string) => change((auth) => auth.deleteUser(name), `deleted user ${name}`));
   user
     .command('grant-role')
     .argument('<user>')
     .argument('<role>')
     .action((name: string, role: string) =>
-      withStore(globals(), async (store) => {
-        await store.auth.grantRole(name, role);
-        reportSuccess(`user ${name} has the role ${role}`);
-      }),
+      change((auth) => auth.grantRole(name, role), `user ${name} has the role ${role}`),
     );
   user
     .command('revoke-role')
     .argument('<user>')
     .argument('<role>')
     .action((name: string, role: string) =>
-      withStore(globals(), async (store) => {
-        await store.auth.revokeRole(name, role);
-        reportSuccess(`user ${name} has the role ${role} no more`);
-      }),
+      change((auth) => auth.revokeRole(name, role), `user ${name} has the role ${role} no more`),
     );
   user
     .command('get')
@@ -155,29 +137,17 @@ function addUser(program: Command, globals: Globals, reportSuccess: ReportSucces
     'after',
     '\nExamples:\n  kvorum user add ann --password-stdin < password\n  kvorum user grant-role ann app',
   );
-}
 
-function addRole(program: Command, globals: Globals, reportSuccess: ReportSuccess): void {
   const role = program.command('role').description('roles, and what they allow');
   role
     .command('add')
     .argument('<name>')
-    .action((name: string) =>
-      withStore(globals(), async (store) => {
-        await store.auth.addRole(name);
-        reportSuccess(`added role ${name}`);
-      }),
-    );
+    .action((name: string) => change((auth) => auth.addRole(name), `added role ${name}`));
   role
     .command('delete')
     .aliases(deleteAliases('delete'))
     .argument('<name>')
-    .action((name: string) =>
-      withStore(globals(), async (store) => {
-        await store.auth.deleteRole(name);
-        reportSuccess(`deleted role ${name}`);
-      }),
-    );
+    .action((name: string) => change((auth) => auth.deleteRole(name), `deleted role ${name}`));
   withGrantOptions(role.command('grant').description(`allow ${PERMISSIONS.join(', ')} of keys, or actions`))
     .argument('<role>')
     .argument('[permission]')
@@ -314,4 +284,38 @@ function rangeText({ key, end }: RoleGrant): string {
   const from = displayKey(key);
   if (end === undefined) return from;
   return end.length === 0 ? `${from} and all after it` : `${from} to ${displayKey(end)}`;
+}
+
+const NOT_ROOT: readonly string[] = ['USER_EMPTY', 'PERMISSION_DENIED', 'UNAUTHENTICATED'];
+
+/**
+ * Adds the user root if it is missing, and enforces rights. Running it again changes nothing.
+ * @throws KvError INVALID_ARGUMENT if enforcement would lock the caller out; it is then off again
+ */
+export async function enforceRightsWithRoot(options: GlobalOptions): Promise<void> {
+  const password = randomUUID();
+  const isNew = await withStore(options, async ({ auth }) => {
+    if ((await auth.status()).enabled) return false;
+    const isMissing = !(await auth.users()).includes(ROOT);
+    if (isMissing) await auth.addUser(ROOT, password);
+    await auth.grantRole(ROOT, ROOT);
+    await auth.enable();
+    return isMissing;
+  });
+  if (!isNew) return;
+  try {
+    await withStore(options, ({ auth }) => auth.changePassword(ROOT, undefined));
+  } catch (cause) {
+    if (!(cause instanceof KvError && NOT_ROOT.includes(cause.code))) throw cause;
+    const { passwordFile: _, ...connection } = options;
+    await withStore({ ...connection, user: `${ROOT}:${password}` }, async ({ auth }) => {
+      await auth.disable();
+      await auth.deleteUser(ROOT);
+    });
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'rights are not enforced, because nobody could act as root: show the certificate of root (--certs-dir) to nodes that ask for certificates',
+      { cause },
+    );
+  }
 }

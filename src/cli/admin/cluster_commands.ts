@@ -7,8 +7,7 @@ import { memberHealthOf } from '../../service/member_metrics.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
-import { alarmText } from '../terminal/alarm_text.ts';
-import { conditionTexts } from '../terminal/member_conditions.ts';
+import { alarmText, conditionTexts } from '../terminal/member_conditions.ts';
 import { deleteAliases, note, print, printJson, table } from '../terminal/output.ts';
 
 export function addClusterCommands(program: Command): void {
@@ -119,7 +118,7 @@ function statusJson(node: NodeStatus): Record<string, unknown> {
   return { ...node, role };
 }
 
-export function statusTable(nodes: readonly NodeStatus[]): string {
+function statusTable(nodes: readonly NodeStatus[]): string {
   const rows = [
     ['node', 'role', 'term', 'commit', 'applied', 'revision', 'pid', 'memory', 'health', 'clients'],
   ];

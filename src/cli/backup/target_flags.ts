@@ -1,6 +1,9 @@
 /** The options that all `kvorum backup` commands share: the archive's location and encryption key. */
+
 import type { Command } from 'commander';
+import { readEncryptionKey } from '../../backup/archive/sealed_object.ts';
 import type { OpenedArchive } from '../../backup/archived_past.ts';
+import { realPorts } from '../../real_ports.ts';
 
 export interface TargetFlags {
   readonly to: string;
@@ -18,11 +21,7 @@ export async function openArchive(
   create = false,
 ): Promise<OpenedArchive> {
   // Imported lazily, because other commands do not need these modules.
-  const [{ openTarget }, { readEncryptionKey }, { realPorts }] = await Promise.all([
-    import('../../backup/targets/open_target.ts'),
-    import('../../backup/archive/encryption_key.ts'),
-    import('../../real_ports.ts'),
-  ]);
+  const { openTarget } = await import('../../backup/targets/open_target.ts');
   const key = encryptKeyFile === undefined ? undefined : readEncryptionKey(encryptKeyFile);
   const ports = realPorts();
   return { target: await openTarget(to, { ports, env: process.env, create }), key, ports };

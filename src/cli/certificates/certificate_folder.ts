@@ -40,7 +40,7 @@ export interface IssuedFiles {
   readonly until: string;
 }
 
-export interface FolderRequest {
+interface FolderRequest {
   readonly cluster?: string | undefined;
   /** The hosts of all nodes, beside those of this machine. */
   readonly hosts?: readonly string[] | undefined;
@@ -48,7 +48,7 @@ export interface FolderRequest {
   readonly days?: number | undefined;
 }
 
-export interface InitializedFolder {
+interface InitializedFolder {
   readonly authority: IssuedFiles;
   /** The files that were missing, with their purposes. */
   readonly made: readonly (readonly [files: string[], purpose: string])[];
@@ -130,7 +130,7 @@ function makeAuthorityFiles(directory: string, cluster: string, days: number | u
   save(authorityFiles(directory), issued, false);
 }
 
-export interface NodeRequest {
+interface NodeRequest {
   readonly id?: number | undefined;
   readonly hosts?: readonly string[] | undefined;
   /** The name used for the files. Defaults to the id, then to the first host. */

@@ -15,7 +15,6 @@ interface Flags {
 
 // Imported lazily, because other commands do not need these modules.
 const loadFolderModule = () => import('./certificate_folder.ts');
-const loadDescribeModule = () => import('./describe_certificates.ts');
 
 const daysOf = ({ days }: Flags): number | undefined =>
   days === undefined ? undefined : positiveInteger('--days', days);
@@ -129,7 +128,7 @@ On other machines, copy the list beside ca.pem, or to crlFile where that is set.
     .argument('<file...>')
     .addHelpText('after', '\nExample:\n  kvorum certs show certs/ca.pem certs/node-1.pem')
     .action(async (files: string[]) => {
-      const { describeFile, asText } = await loadDescribeModule();
+      const { describeFile, asText } = await import('./certificate_files.ts');
       for (const file of files)
         try {
           for (const info of describeFile(file, Date.now())) isJson() ? printJson(info) : print(asText(info));

@@ -37,7 +37,7 @@ export function addConfigCommands(program: Command): void {
     .option('--given', 'without those that have their default')
     .addHelpText('after', '\nExample:\n  KVORUM_NODE_LOG_LEVEL=warn kvorum config print --config kvorum.yaml')
     .action(async (options: SettingOptions & { given?: boolean }) => {
-      const { settingsAsYaml, settingsAsJson } = await import('./format_settings.ts');
+      const { settingsAsYaml, settingsAsJson } = await import('./config_file.ts');
       const settings = await readSettings(options, certsDirOf(globals()));
       if (globals().json) printJson(settingsAsJson(settings, options.given === true));
       else print(settingsAsYaml(settings, options.given === true));
@@ -48,7 +48,7 @@ export function addConfigCommands(program: Command): void {
     .description('print a page about all settings, as Markdown')
     .option('--errors', 'the page about all error codes instead')
     .action(async ({ errors }: { errors?: boolean }) => {
-      const page = errors === true ? import('../terminal/errors_page.ts') : import('./settings_page.ts');
-      process.stdout.write((await page).page());
+      const { errorsPage, settingsPage } = await import('./reference_pages.ts');
+      process.stdout.write(errors === true ? errorsPage() : settingsPage());
     });
 }

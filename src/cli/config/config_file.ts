@@ -2,9 +2,10 @@
  * Reads a config file: JSON with comments and trailing commas, or YAML (`.yaml`, `.yml`). Accepts UTF-8 or
  * UTF-16 with any line endings.
  *
+ * Also formats the effective settings and their sources as JSON, or as YAML that is a valid config file.
+ *
  * Invariant: errors include the line number.
  */
-
 import { readFileSync } from 'node:fs';
 import {
   findNodeAtLocation,
@@ -14,11 +15,14 @@ import {
   parseTree,
   printParseErrorCode,
 } from 'jsonc-parser';
-import { isMap, isPair, isScalar, LineCounter, parseDocument } from 'yaml';
+import { isMap, isPair, isScalar, LineCounter, parseDocument, stringify } from 'yaml';
 import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
+import { redactSetting } from '../../foundation/settings/config.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
-import type { SettingsSource } from './settings_source.ts';
+import { formatAmount } from './amounts.ts';
+import type { EffectiveSettings, SettingsSource } from './effective_settings.ts';
+import { type KnownSetting, knownSettings } from './known_settings.ts';
 
 const SAVE_AS_UTF8 = 'save the file as UTF-8';
 
@@ -131,4 +135,46 @@ const formatLocation = (path: string, line: number | undefined): string =>
 
 function configError(path: string, line: number | undefined, what: string): KvError {
   return new KvError('CONFIG_INVALID', `${formatLocation(path, line)}: ${what}`);
+}
+
+const DEFAULT = 'default';
+const COMMENT_COLUMN = 45;
+
+interface SettingRow {
+  readonly setting: KnownSetting;
+  readonly value: string | number;
+  readonly from: string;
+}
+
+export function settingsAsYaml(settings: EffectiveSettings, onlyExplicit: boolean): string {
+  const lines: string[] = [];
+  let section = '';
+  for (const { setting, value, from } of settingRows(settings, onlyExplicit)) {
+    if (setting.section !== section) lines.push(`${setting.section}:`);
+    section = setting.section;
+    const text = typeof value === 'number' ? formatAmount(setting.name, value) : stringify(value).trimEnd();
+    lines.push(`  ${setting.name}: ${text}`.padEnd(COMMENT_COLUMN).concat(` # ${from}`));
+  }
+  return lines.length === 0 ? '# nothing is set: every setting has its default' : lines.join('\n');
+}
+
+/** By the whole name: `server.clientListen`. */
+export function settingsAsJson(settings: EffectiveSettings, onlyExplicit: boolean): Record<string, object> {
+  return Object.fromEntries(
+    settingRows(settings, onlyExplicit).map(({ setting: { section, name }, value, from }) => [
+      `${section}.${name}`,
+      { value, from },
+    ]),
+  );
+}
+
+/** Omits settings that have no value. */
+function settingRows({ config, locationOf }: EffectiveSettings, onlyExplicit: boolean): SettingRow[] {
+  return knownSettings().flatMap((setting) => {
+    const { section, name } = setting;
+    const values = new Map(Object.entries(config[section as keyof typeof config]));
+    const value = redactSetting(section, name, values.get(name));
+    const from = locationOf(section, name) ?? DEFAULT;
+    return value === undefined || (onlyExplicit && from === DEFAULT) ? [] : [{ setting, value, from }];
+  });
 }

@@ -2,11 +2,16 @@
  * Merges settings from all sources. In order of precedence: command-line options, environment, config file,
  * defaults.
  *
+ * In the environment, `server.clientListen` is `KVORUM_SERVER_CLIENT_LISTEN`.
+ * A variable that is empty is not set. One that names no setting is passed over, with a note where it
+ * resembles one: others put variables of such names there, too (Kubernetes for a service `kvorum`).
+ *
  * Invariants:
  * - Only effective values are validated, but unknown names are always rejected.
  * - An error names the source of the setting.
  */
 
+import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import {
@@ -20,7 +25,7 @@ import {
 import { processMemory } from '../../storage/process_memory.ts';
 import { parseAmount } from './amounts.ts';
 import { knownSettings } from './known_settings.ts';
-import type { SettingsSource } from './settings_source.ts';
+import { CLIENT_VARIABLES, CONFIG_VARIABLE, NODE_VARIABLES } from './variables.ts';
 
 export interface EffectiveSettings {
   readonly config: Config;
@@ -109,4 +114,65 @@ function hasPath(settings: unknown, path: readonly string[]): boolean {
     at = at[name];
   }
   return path.length > 0;
+}
+
+/** Raw settings that are not yet validated. */
+export type Settings = Readonly<Record<string, unknown>>;
+
+export interface SettingsSource {
+  readonly settings: Settings;
+  /** Returns a setting's location for messages, such as `kvorum.yaml, line 3`. */
+  locationOf(setting: readonly string[]): string;
+}
+
+const PREFIX = 'KVORUM_';
+const NON_SETTING_VARIABLES: readonly string[] = [
+  ...Object.values(NODE_VARIABLES),
+  ...Object.values(CLIENT_VARIABLES),
+  CONFIG_VARIABLE,
+];
+
+type Environment = Readonly<Record<string, string | undefined>>;
+
+export function variableOf(section: string, name: string): string {
+  return PREFIX + `${section}_${name}`.replaceAll(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase();
+}
+
+/** Every setting, under its former section too. */
+function acceptedNames(): { section: string; name: string }[] {
+  return knownSettings().flatMap((setting) =>
+    setting.section === SECTION ? [setting, { ...setting, section: FORMER_SECTION }] : [setting],
+  );
+}
+
+export function environmentSettings(environment: Environment): SettingsSource {
+  const sections: Record<string, Record<string, string>> = {};
+  for (const { section, name } of acceptedNames()) {
+    const value = environment[variableOf(section, name)]?.trim();
+    if (value === undefined || value === '') continue;
+    sections[section] ??= {};
+    sections[section][name] = value;
+  }
+  return { settings: sections, locationOf: ([section = '', name = '']) => variableOf(section, name) };
+}
+
+/** Returns a warning for each variable that looks like a misspelled setting. */
+export function unknownVariables(environment: Environment): string[] {
+  const known = acceptedNames().map(({ section, name }) => variableOf(section, name));
+  return Object.keys(environment).flatMap((variable) => {
+    if (!variable.startsWith(PREFIX) || known.includes(variable) || NON_SETTING_VARIABLES.includes(variable))
+      return [];
+    const suffix = variable.slice(PREFIX.length - 1);
+    const closest = findSimilarWord(
+      variable.replaceAll('_', ''),
+      known.map((one) => one.replaceAll('_', '')),
+    );
+    const suggestions =
+      closest === undefined
+        ? known.filter((one) => one.endsWith(suffix) && !one.startsWith(variableOf(FORMER_SECTION, '')))
+        : known.filter((one) => one.replaceAll('_', '') === closest);
+    return suggestions.length === 0
+      ? []
+      : [`${variable} is no setting; did you mean ${suggestions.join(' or ')}?`];
+  });
 }

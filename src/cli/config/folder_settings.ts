@@ -2,11 +2,13 @@
  * Turns `--certs-dir` into settings: TLS for clients and peers, and the keys for tokens and the audit log.
  * The revocation list needs no setting, because nodes look for it beside the authority.
  */
+
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { isWildcard, parseAddress } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type Founders, withOwnId } from '../../wiring/server/founders.ts';
 import { isForHost, kvorumNameOf } from '../certificates/certificate_folder.ts';
 import {
@@ -18,7 +20,7 @@ import {
   signingFiles,
 } from '../certificates/folder_layout.ts';
 import { COMMAND_NAME } from '../command_name.ts';
-import type { SettingsSource } from './settings_source.ts';
+import type { SettingsSource } from './effective_settings.ts';
 
 /** What `kvorum serve` knows of its node apart from the settings. */
 export interface NodeFacts {
@@ -74,10 +76,7 @@ async function placeOf({ server }: Config, { data, founders, isJoining }: NodeFa
 
 async function storedId(data: string | undefined): Promise<number | undefined> {
   if (data === undefined || !existsSync(join(data, 'node.json'))) return undefined;
-  const [{ readIdentity }, { NodeDisk }] = await Promise.all([
-    import('../../node/directory/identity.ts'),
-    import('../../storage/disk/node_disk.ts'),
-  ]);
+  const { readIdentity } = await import('../../node/directory/identity.ts');
   return (await readIdentity(new NodeDisk(), data))?.nodeId;
 }
 

@@ -1,8 +1,11 @@
-/** Options of a command that are settings of a node: `--listen` is `server.clientListen`. */
+/**
+ * Options of a command that are settings of a node: `--listen` is `server.clientListen`. Commands that replay
+ * a log offline read the settings as `kvorum serve` does.
+ */
 import { type Command, Option } from 'commander';
-import type { EffectiveSettings } from './effective_settings.ts';
+import type { OfflineConfig } from '../../node/offline/offline_store.ts';
+import type { EffectiveSettings, SettingsSource } from './effective_settings.ts';
 import type { NodeFacts } from './folder_settings.ts';
-import type { SettingsSource } from './settings_source.ts';
 import { CONFIG_VARIABLE } from './variables.ts';
 
 /** etcd's standard port, where its clients connect by default. */
@@ -287,10 +290,7 @@ export async function readSettings(
     const { readConfigFile } = await import('./config_file.ts');
     sources.push(readConfigFile(options.config));
   }
-  const [{ environmentSettings }, { effectiveSettings }] = await Promise.all([
-    import('./environment.ts'),
-    import('./effective_settings.ts'),
-  ]);
+  const { environmentSettings, effectiveSettings } = await import('./effective_settings.ts');
   sources.push(environmentSettings(process.env), optionSettings(options));
   const settings = effectiveSettings(sources);
   if (certsDir === undefined) return settings;
@@ -310,4 +310,19 @@ function optionSettings(options: SettingOptions): SettingsSource {
     OPTIONS.find((one) => one.section === section && one.name === name && options[one.option] !== undefined)
       ?.flag ?? 'options';
   return { settings, locationOf };
+}
+
+export interface ConfigFlag {
+  readonly config?: string;
+}
+
+export const configOption = (): Option =>
+  new Option('--config <file>', "the node's settings, for its storage and limits sections").env(
+    CONFIG_VARIABLE,
+  );
+
+/** @throws KvError CONFIG_INVALID */
+export async function offlineConfig({ config: file }: ConfigFlag, tree = 'tables'): Promise<OfflineConfig> {
+  const { config, given } = await readSettings({ tree, ...(file === undefined ? {} : { config: file }) });
+  return { ...config, limitsAreKnown: file !== undefined || given.limits !== undefined };
 }

@@ -1,4 +1,4 @@
-/** The CLI's environment variables, other than those derived from settings (environment.ts). */
+/** The CLI's environment variables, other than those derived from settings (effective_settings.ts). */
 
 /** Per-node options of `kvorum serve`, for containers that are configured only through the environment. */
 export const NODE_VARIABLES = {

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import type { Command } from 'commander';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
-import { deletePrefix } from './delete_prefix.ts';
+import { deletePrefix } from './data_commands.ts';
 
 const PREFIX = 'kvorum-bench/';
 

@@ -1,10 +1,10 @@
 /** `kvorum put get del watch`: reading and writing data from the command line. */
-
 import type { Command } from 'commander';
 import type { Store, WatchOptions } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { standardInput } from '../terminal/input.ts';
 import {
   deleteAliases,
   displayBytes,
@@ -14,11 +14,8 @@ import {
   print,
   printJson,
 } from '../terminal/output.ts';
-import { standardInput } from '../terminal/standard_input.ts';
-import { reportTtl } from '../terminal/times.ts';
-import { deletePrefix } from './delete_prefix.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
-import { parseLeaseId } from './lease_commands.ts';
+import { parseLeaseId, reportTtl } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 
 interface DeleteFlags {
@@ -159,3 +156,43 @@ async function deleteMany(store: Store, prefix: string, { json }: GlobalOptions)
   if (json) printJson({ prefix, deleted, revision });
   else print(`deleted ${deleted}, revision ${revision}`);
 }
+
+const INITIAL_BATCH_KEYS = 10_000;
+
+type Prefix = string | Uint8Array;
+interface DeletePrefixResult {
+  readonly deleted: number;
+  /** The revision of the last batch. */
+  readonly revision: number;
+}
+
+/** The delete is atomic if the server accepts its size, and otherwise runs in batches. */
+export async function deletePrefix(store: Store, prefix: Prefix): Promise<DeletePrefixResult> {
+  try {
+    return await store.deleteRange({ prefix });
+  } catch (error) {
+    if (!isRequestTooLarge(error)) throw error;
+    return deleteInBatches(store, prefix);
+  }
+}
+
+async function deleteInBatches(store: Store, prefix: Prefix): Promise<DeletePrefixResult> {
+  let [deleted, revision, step] = [0, 0, INITIAL_BATCH_KEYS];
+  for (;;) {
+    const keys: Uint8Array[] = [];
+    for await (const { key } of store.scan({ prefix, keysOnly: true, limit: step })) keys.push(key);
+    const [first, last] = [keys.at(0), keys.at(-1)];
+    if (first === undefined) return { deleted, revision };
+    try {
+      const part = await store.deleteRange({ gte: first, lte: last });
+      deleted += part.deleted;
+      revision = part.revision;
+    } catch (error) {
+      if (!isRequestTooLarge(error) || step === 1) throw error;
+      step = Math.ceil(step / 2);
+    }
+  }
+}
+
+const isRequestTooLarge = (error: unknown): boolean =>
+  error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';

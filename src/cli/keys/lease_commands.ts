@@ -1,15 +1,13 @@
 /**
  * `kvorum lease`: grants, revokes, renews and inspects leases. Lease IDs are hexadecimal, as in `etcdctl`.
  */
-
 import type { Command } from 'commander';
-import { parseDurationMs } from '../../foundation/durations.ts';
+import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseFromText, leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { displayBytes, displayKey, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { onSignals } from '../terminal/signals.ts';
-import { reportTtl } from '../terminal/times.ts';
 
 export function addLeaseCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -140,4 +138,12 @@ export async function waitForSignal(lost: AbortSignal, printStatus: () => void):
     removeHandlers();
   }
   if (lost.aborted && !stopped.signal.aborted) throw lost.reason;
+}
+
+const SECOND_MS = 1_000;
+
+/** Prints the TTL, with a hint if a small bare number was probably meant as seconds. */
+export function reportTtl(what: string, ttlMs: number, input: string): void {
+  const hint = ttlMs < SECOND_MS && /^\s*\d+\s*$/.test(input) ? `; for seconds write ${input.trim()}s` : '';
+  note(`${what} ${formatDuration(ttlMs)}${hint}`);
 }

@@ -1,11 +1,39 @@
-/** `kvorum txn`: runs a transaction given as command-line arguments. See txn_parser.ts for the syntax. */
+/**
+ * `kvorum txn`: runs a transaction given as command-line arguments.
+ *
+ *     condition := 'value' KEYS RELATION VALUE
+ *                | ('version' | 'create' | 'mod' | 'lease') KEYS RELATION NUMBER
+ *                | ('exists' | 'missing') KEYS
+ *     KEYS      := KEY | 'prefix' PREFIX | 'range' KEY END
+ *     RELATION  := = | != | < | >
+ *     operation := 'put' KEY VALUE change* | 'keep' KEY change*
+ *                | 'del' KEY ['prev'] | 'del-prefix' PREFIX ['prev'] | 'del-range' KEY END ['prev']
+ *                | 'get' KEY ['revision=N'] | 'get-prefix' PREFIX view* | 'get-range' KEY END view*
+ *                | 'touch' KEY MILLISECONDS
+ *                | 'txn' ('if' CONDITION)* ('then' OPERATION)* ('else' OPERATION)*
+ *     change    := 'prev' | 'keep-lease' | 'ttl=MILLISECONDS'
+ *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET'
+ *                | ('limit' | 'revision' | 'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
+ *
+ * A word that contains spaces needs double or single quotes. A backslash escapes the next character. Each
+ * condition or operation of a nested `txn` is one quoted word.
+ */
 import type { Command } from 'commander';
-import type { KeyEntry, TxnOperationResult } from '../../client/types/store_types.ts';
+import type {
+  Key,
+  KeyEntry,
+  KeySelection,
+  RangeView,
+  TxnCompare,
+  TxnOperation,
+  TxnOperationResult,
+} from '../../client/types/store_types.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { EXIT_ABSENT, print, printJson } from '../terminal/output.ts';
+import { leaseFromText } from '../../wire/commands/lease_codec.ts';
+import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { EXIT_ABSENT, parseKeyArgument, print, printJson } from '../terminal/output.ts';
 import { entryJson, entryLine } from './entry_format.ts';
-import { parseCondition, parseOperation } from './txn_parser.ts';
 
 interface TxnFlags {
   if: string[];
@@ -59,7 +87,7 @@ Examples:
 }
 
 /** Formats the result of one operation. A put without a previous value produces no lines. */
-export function resultLines(result: TxnOperationResult): string[] {
+function resultLines(result: TxnOperationResult): string[] {
   switch (result.type) {
     case 'put':
       return result.previous === undefined ? [] : [`was\t${entryLine(result.previous)}`];
@@ -100,4 +128,236 @@ function resultJson(result: TxnOperationResult): Record<string, unknown> {
     case 'touch':
       return { ...result };
   }
+}
+
+const RELATIONS = ['=', '!=', '<', '>'] as const;
+const SORT_TARGETS = {
+  key: 'key',
+  version: 'version',
+  create: 'createRevision',
+  mod: 'modRevision',
+  value: 'value',
+} as const;
+const NUMERIC_OPTIONS = {
+  limit: 'limit',
+  revision: 'revision',
+  'min-mod': 'minModRevision',
+  'max-mod': 'maxModRevision',
+  'min-create': 'minCreateRevision',
+  'max-create': 'maxCreateRevision',
+} as const;
+
+type Keys = { readonly key: Key; readonly end?: Key } | { readonly prefix: Key };
+
+/** @throws KvError INVALID_ARGUMENT */
+export function parseCondition(text: string): TxnCompare {
+  const [target, ...rest] = splitWords(text);
+  const syntaxError = (): KvError =>
+    new KvError('INVALID_ARGUMENT', `--if ${JSON.stringify(text)} is not a condition; see kvorum txn --help`);
+  const isExistenceCheck = target === 'exists' || target === 'missing';
+  const keys = parseKeys(isExistenceCheck ? rest : rest.slice(0, -2));
+  if (keys === undefined) throw syntaxError();
+  if (isExistenceCheck) return { ...keys, exists: target === 'exists' };
+  const [relation, operand = ''] = rest.slice(-2);
+  const is = RELATIONS.find((known) => known === relation);
+  if (is === undefined) throw syntaxError();
+  if (target === 'value') return { ...keys, value: operand, is };
+  if (target === 'lease') return { ...keys, lease: parseLeaseNumber(operand), is };
+  const number = positiveInteger('--if', operand, 0);
+  if (target === 'version') return { ...keys, version: number, is };
+  if (target === 'create') return { ...keys, createRevision: number, is };
+  if (target === 'mod') return { ...keys, modRevision: number, is };
+  throw syntaxError();
+}
+
+/** Parses KEYS. The word count selects the form, because `prefix` and `range` are also valid keys. */
+function parseKeys(words: readonly string[]): Keys | undefined {
+  const [first = '', key = '', end = ''] = words;
+  if (words.length === 1) return { key: parseKeyArgument(first) };
+  if (words.length === 2 && first === 'prefix') return { prefix: parseKeyArgument(key) };
+  if (words.length === 3 && first === 'range')
+    return { key: parseKeyArgument(key), end: parseKeyArgument(end) };
+  return undefined;
+}
+
+/** Parses a lease ID in decimal, or in hexadecimal with a 0x prefix. */
+function parseLeaseNumber(text: string): bigint {
+  if (/^\d{1,19}$/.test(text)) return BigInt(text);
+  const lease = /^0x/i.test(text) ? leaseFromText(text.slice(2)) : undefined;
+  if (lease !== undefined) return lease;
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `the lease is ${JSON.stringify(text)}, allowed: a whole number, hexadecimal behind 0x`,
+  );
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+export function parseOperation(text: string): TxnOperation {
+  const [verb, ...words] = splitWords(text);
+  const syntaxError = (): KvError =>
+    new KvError('INVALID_ARGUMENT', `${JSON.stringify(text)} is not an operation; see kvorum txn --help`);
+  const nextWord = (): string => {
+    const word = words.shift();
+    if (word === undefined) throw syntaxError();
+    return word;
+  };
+  switch (verb) {
+    case 'put':
+      return {
+        type: 'put',
+        key: parseKeyArgument(nextWord()),
+        value: nextWord(),
+        ...parsePutOptions(words, syntaxError),
+      };
+    case 'keep':
+      return {
+        type: 'put',
+        key: parseKeyArgument(nextWord()),
+        ignoreValue: true,
+        ...parsePutOptions(words, syntaxError),
+      };
+    case 'del':
+      return { type: 'delete', key: parseKeyArgument(nextWord()), ...parseDeleteOptions(words, syntaxError) };
+    case 'del-prefix':
+      return {
+        type: 'deleteRange',
+        prefix: parseKeyArgument(nextWord()),
+        ...parseDeleteOptions(words, syntaxError),
+      };
+    case 'del-range':
+      return {
+        type: 'deleteRange',
+        start: parseKeyArgument(nextWord()),
+        end: parseKeyArgument(nextWord()),
+        ...parseDeleteOptions(words, syntaxError),
+      };
+    case 'get': {
+      const key = parseKeyArgument(nextWord());
+      const { revision, ...more } = parseRangeOptions(words, syntaxError);
+      if (Object.keys(more).length > 0) throw syntaxError();
+      return { type: 'get', key, ...(revision === undefined ? {} : { revision }) };
+    }
+    case 'get-prefix':
+      return rangeOperation({ prefix: parseKeyArgument(nextWord()) }, parseRangeOptions(words, syntaxError));
+    case 'get-range':
+      return rangeOperation(
+        { start: parseKeyArgument(nextWord()), end: parseKeyArgument(nextWord()) },
+        parseRangeOptions(words, syntaxError),
+      );
+    case 'touch': {
+      const key = parseKeyArgument(nextWord());
+      const ttlMs = parseDurationMs('touch', nextWord(), 0);
+      if (words.length > 0) throw syntaxError();
+      return { type: 'touch', key, ttlMs };
+    }
+    case 'txn':
+      return parseNestedTxn(words, syntaxError);
+    default:
+      throw syntaxError();
+  }
+}
+
+function rangeOperation(
+  keys: KeySelection,
+  options: RangeView & { readonly revision?: number },
+): TxnOperation {
+  return { type: 'range', ...keys, ...options };
+}
+
+function parsePutOptions(
+  words: readonly string[],
+  syntaxError: () => KvError,
+): { readonly prevKv?: true; readonly ignoreLease?: true; readonly ttlMs?: number } {
+  const parsed: { prevKv?: true; ignoreLease?: true; ttlMs?: number } = {};
+  for (const word of words) {
+    if (word === 'prev') parsed.prevKv = true;
+    else if (word === 'keep-lease') parsed.ignoreLease = true;
+    else if (word.startsWith('ttl=')) parsed.ttlMs = parseDurationMs('ttl', word.slice(4));
+    else throw syntaxError();
+  }
+  return parsed;
+}
+
+function parseDeleteOptions(
+  words: readonly string[],
+  syntaxError: () => KvError,
+): { readonly prevKv?: true } {
+  if (words.length === 0) return {};
+  if (words.length > 1 || words[0] !== 'prev') throw syntaxError();
+  return { prevKv: true };
+}
+
+type Writable<T> = { -readonly [name in keyof T]: T[name] };
+
+function parseRangeOptions(
+  words: readonly string[],
+  syntaxError: () => KvError,
+): RangeView & { readonly revision?: number } {
+  const parsed: Writable<RangeView> & { revision?: number } = {};
+  for (const word of words) {
+    const [name = '', value] = splitOnce(word);
+    if (word === 'keys') parsed.keysOnly = true;
+    else if (word === 'count') parsed.countOnly = true;
+    else if (word === 'counted') parsed.counted = true;
+    else if (word === 'descend') parsed.sortOrder = 'descend';
+    else if (value === undefined) throw syntaxError();
+    else if (name === 'sort') parsed.sortTarget = lookUpOrThrow(SORT_TARGETS, value, syntaxError);
+    else parsed[lookUpOrThrow(NUMERIC_OPTIONS, name, syntaxError)] = positiveInteger(name, value);
+  }
+  return parsed;
+}
+
+function splitOnce(word: string): readonly [string, string | undefined] {
+  const at = word.indexOf('=');
+  return at < 0 ? [word, undefined] : [word.slice(0, at), word.slice(at + 1)];
+}
+
+function lookUpOrThrow<T extends string>(
+  table: Readonly<Record<string, T>>,
+  name: string,
+  syntaxError: () => KvError,
+): T {
+  const value = Object.hasOwn(table, name) ? table[name] : undefined;
+  if (value === undefined) throw syntaxError();
+  return value;
+}
+
+function parseNestedTxn(words: readonly string[], syntaxError: () => KvError): TxnOperation {
+  const compare: TxnCompare[] = [];
+  const then: TxnOperation[] = [];
+  const otherwise: TxnOperation[] = [];
+  for (let at = 0; at < words.length; at += 2) {
+    const inner = words[at + 1];
+    if (inner === undefined) throw syntaxError();
+    if (words[at] === 'if') compare.push(parseCondition(inner));
+    else if (words[at] === 'then') then.push(parseOperation(inner));
+    else if (words[at] === 'else') otherwise.push(parseOperation(inner));
+    else throw syntaxError();
+  }
+  if (then.length + otherwise.length === 0) throw syntaxError();
+  return { type: 'txn', compare, then, else: otherwise };
+}
+
+/** Splits text into words like a shell, without expansions. */
+export function splitWords(text: string): string[] {
+  const words: string[] = [];
+  let word: string | undefined;
+  let quote = '';
+  for (let i = 0; i < text.length; i++) {
+    const character = text[i]!;
+    if (character === '\\' && i + 1 < text.length) word = (word ?? '') + text[++i]!;
+    else if (quote !== '') {
+      if (character === quote) quote = '';
+      else word += character;
+    } else if (character === '"' || character === "'") {
+      quote = character;
+      word ??= '';
+    } else if (/\s/.test(character)) {
+      if (word !== undefined) words.push(word);
+      word = undefined;
+    } else word = (word ?? '') + character;
+  }
+  if (quote !== '') throw new KvError('INVALID_ARGUMENT', `${JSON.stringify(text)}: a quote is not closed`);
+  if (word !== undefined) words.push(word);
+  return words;
 }

@@ -4,12 +4,15 @@
  *
  * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */
+
 import type { Command } from 'commander';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
+import { realPorts } from '../../real_ports.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { type ConfigFlag, configOption, offlineConfig } from '../config/setting_options.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson } from '../terminal/output.ts';
-import { type ConfigFlag, configOption, offlineConfig } from './offline_config.ts';
 
 const MAX_DISPLAY_KEY_BYTES = 60;
 
@@ -27,9 +30,8 @@ export function addCheck(program: Command): void {
     .action(async (directory: string, flags: ConfigFlag & { salvage?: boolean }) => {
       if (flags.salvage === true) await salvageDirectory(directory, flags);
       // Imported lazily, because other commands do not need these modules.
-      const [{ checkDirectory }, { NodeDisk }, { SingleBar }] = await Promise.all([
+      const [{ checkDirectory }, { SingleBar }] = await Promise.all([
         import('../../node/offline/check_directory.ts'),
-        import('../../storage/disk/node_disk.ts'),
         import('cli-progress'),
       ]);
       const json = program.opts<GlobalOptions>().json === true;
@@ -57,11 +59,7 @@ export function addCheck(program: Command): void {
 }
 
 async function salvageDirectory(path: string, flags: ConfigFlag): Promise<void> {
-  const [{ salvage }, { NodeDisk }, { realPorts }] = await Promise.all([
-    import('../../node/offline/salvage.ts'),
-    import('../../storage/disk/node_disk.ts'),
-    import('../../real_ports.ts'),
-  ]);
+  const { salvage } = await import('../../node/offline/salvage.ts');
   const tree = await salvage({
     disk: new NodeDisk(),
     path,

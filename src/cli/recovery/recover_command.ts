@@ -2,15 +2,17 @@
  * `kvorum recover`: turns a surviving member into a single-node cluster after a permanent loss of quorum.
  * Works offline.
  */
+
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { KvError } from '../../foundation/errors.ts';
 import type { Survivor } from '../../node/offline/survivor.ts';
+import { realPorts } from '../../real_ports.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { type ConfigFlag, configOption, offlineConfig } from '../config/setting_options.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
-import { isConfirmed } from '../terminal/confirm.ts';
-import { note, print, printJson, table } from '../terminal/output.ts';
-import { progressReporter } from '../terminal/progress_notes.ts';
-import { type ConfigFlag, configOption, offlineConfig } from './offline_config.ts';
+import { isConfirmed } from '../terminal/input.ts';
+import { note, print, printJson, progressReporter, table } from '../terminal/output.ts';
 
 interface RecoverFlags extends ConfigFlag {
   readonly compare?: boolean;
@@ -52,10 +54,7 @@ export function addRecover(program: Command): void {
 }
 
 async function printSurvivorComparison(directories: readonly string[], isJson: boolean): Promise<void> {
-  const [{ compareSurvivors, lockAndInspectSurvivor }, { NodeDisk }] = await Promise.all([
-    import('../../node/offline/survivor.ts'),
-    import('../../storage/disk/node_disk.ts'),
-  ]);
+  const { compareSurvivors, lockAndInspectSurvivor } = await import('../../node/offline/survivor.ts');
   const survivors: Survivor[] = [];
   for (const directory of directories) {
     try {
@@ -88,11 +87,9 @@ async function printSurvivorComparison(directories: readonly string[], isJson: b
 }
 
 async function recover(directory: string, flags: RecoverFlags, isJson: boolean): Promise<void> {
-  const [{ recoverDirectory }, { DEFAULT_BUMP_REVISION }, { NodeDisk }, { realPorts }] = await Promise.all([
+  const [{ recoverDirectory }, { DEFAULT_BUMP_REVISION }] = await Promise.all([
     import('../../node/offline/recover.ts'),
     import('../../node/offline/raised_revision.ts'),
-    import('../../storage/disk/node_disk.ts'),
-    import('../../real_ports.ts'),
   ]);
   const { bumpRevision } = flags;
   const ports = realPorts();

@@ -1,6 +1,8 @@
 /** `kvorum snapshot save`: writes a snapshot of a running store to a file. */
+
 import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { fileToReplace, inheritAccess } from '../terminal/replaced_file.ts';
@@ -20,10 +22,7 @@ export function addSnapshot(program: Command): void {
       const globals = program.opts<GlobalOptions>();
       return withStore(globals, async (store) => {
         // Imported lazily, because other commands do not need these modules.
-        const [{ saveSnapshot }, { NodeDisk }] = await Promise.all([
-          import('../../storage/snapshot/portable_file.ts'),
-          import('../../storage/disk/node_disk.ts'),
-        ]);
+        const { saveSnapshot } = await import('../../storage/snapshot/portable_file.ts');
         const path = resolve(file);
         const target = fileToReplace(path);
         const { revision, sizeBytes, chunks } = await store.snapshot();

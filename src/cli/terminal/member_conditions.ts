@@ -1,5 +1,6 @@
-/** Formats the leader's view of unresponsive and spare members. */
+/** Formats the leader's view of unresponsive and spare members, and alarms. */
 import { formatDuration } from '../../foundation/durations.ts';
+import type { Alarm } from '../../kv/model/command.ts';
 import { type MemberHealth, memberHealthOf } from '../../service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
 
@@ -30,4 +31,8 @@ export function conditionTexts(
   const hasSpare = conditions.some(({ isSpare }) => isSpare);
   const texts = conditions.map((one) => [one.id, conditionText(one, hasSpare)] as const);
   return new Map(texts.filter(([, text]) => text !== ''));
+}
+
+export function alarmText({ type, member }: Alarm): string {
+  return `alarm ${type}${member === 0 ? '' : ` of node ${member}`}: see \`kvorum alarm --help\``;
 }

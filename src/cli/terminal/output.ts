@@ -9,10 +9,10 @@
  * - The exit status is 0 for success, 1 for failure, and 2 for a missing key (get) or a failed condition
  *   (txn).
  */
-
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { isError, KvError } from '../../foundation/errors.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import { withoutCredentials } from '../../foundation/settings/hidden_credentials.ts';
 import { adviceFor } from './error_advice.ts';
 
@@ -125,4 +125,22 @@ export function fail(error: unknown, json: boolean): void {
   if (maybeApplied) note('The change may have taken effect all the same: check that before you repeat it.');
   const advice = adviceFor(error, runningCommand);
   if (advice !== undefined) note(advice);
+}
+
+const REPORT_INTERVAL_MS = 1_000;
+
+/**
+ * Reports progress as one stderr line per second, which also reads well in a log file.
+ * Returns a throttled progress callback. It prints nothing during the first second.
+ */
+export function progressReporter<T extends readonly unknown[]>(
+  clock: Clock,
+  lineOf: (...progress: T) => string,
+): (...progress: T) => void {
+  let reportedMs = clock.monotonicMs();
+  return (...progress) => {
+    if (clock.monotonicMs() - reportedMs < REPORT_INTERVAL_MS) return;
+    reportedMs = clock.monotonicMs();
+    note(lineOf(...progress));
+  };
 }

@@ -10,8 +10,7 @@ import {
 } from '../../service/call_activity.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
 import type { MemberInfo, MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
-import { alarmText } from '../terminal/alarm_text.ts';
-import { conditionTexts } from '../terminal/member_conditions.ts';
+import { alarmText, conditionTexts } from '../terminal/member_conditions.ts';
 
 export interface ClusterSample {
   /** The nodes that responded. */

@@ -1,14 +1,15 @@
 /**
  * Renders the screen of `kvorum top`: a summary, a table with one row per member, and warnings.
  *
+ * CJK characters and emoji take two columns, and combining marks take none. Terminals disagree on joined
+ * emoji, so lines that contain them may be truncated slightly early.
+ *
  * Invariants:
  * - The output fits the window's width and height. A narrow window shows fewer columns.
- * - Untrusted text is escaped (text_width.ts).
+ * - Untrusted text is escaped.
  */
-
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import type { TopNode, TopView } from './cluster_sample.ts';
-import { padTo, truncateTo, widthOf } from './text_width.ts';
 
 export interface Window {
   readonly columns: number;
@@ -146,4 +147,33 @@ function formatSize(bytes: number | undefined): string {
   if (bytes === undefined) return '-';
   const gib = bytes / 1024 ** 3;
   return gib >= 1 ? `${gib.toFixed(1)} GiB` : `${Math.round(bytes / 1024 ** 2)} MiB`;
+}
+
+const ZERO_WIDTH = /^[\p{Mn}\p{Me}]$/u;
+const DOUBLE_WIDTH =
+  /^[\u1100-\u115f\u2e80-\u303e\u3041-\u4dbf\u4e00-\ua4cf\ua960-\ua97f\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{1f300}-\u{1f64f}\u{1f680}-\u{1f6ff}\u{1f900}-\u{1f9ff}\u{20000}-\u{3fffd}]$/u;
+
+const columnsOf = (char: string): number => (ZERO_WIDTH.test(char) ? 0 : DOUBLE_WIDTH.test(char) ? 2 : 1);
+
+export function widthOf(text: string): number {
+  let width = 0;
+  for (const char of text) width += columnsOf(char);
+  return width;
+}
+
+/** Truncates text to `width` terminal columns. */
+export function truncateTo(text: string, width: number): string {
+  let left = width;
+  let cut = '';
+  for (const char of text) {
+    left -= columnsOf(char);
+    if (left < 0) break;
+    cut += char;
+  }
+  return cut;
+}
+
+function padTo(text: string, width: number, side: 'left' | 'right'): string {
+  const spaces = ' '.repeat(Math.max(0, width - widthOf(text)));
+  return side === 'left' ? spaces + text : text + spaces;
 }

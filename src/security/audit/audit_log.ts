@@ -14,8 +14,8 @@ import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { AuditSettings } from '../../foundation/settings/config_schema.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import type { RecordSink } from './audit_middleware.ts';
+import type { HeadSigner } from './chain.ts';
 import { headText } from './chain.ts';
-import type { HeadSigner } from './head_keys.ts';
 import { LogWriter } from './log_writer.ts';
 import { RecordQueue } from './record_queue.ts';
 
@@ -40,7 +40,7 @@ export interface AuditLogOptions {
 }
 
 /** Call counts since the log was opened, and the current backlog. */
-export interface AuditStats {
+interface AuditStats {
   readonly recorded: number;
   readonly omitted: number;
   readonly refused: number;

@@ -1,5 +1,6 @@
 /**
- * Records calls that arrive through a door: user, origin, operation and result.
+ * Records calls that arrive through a door: user, origin, operation and result. Also records two events that
+ * the middleware pipeline does not see: the end of a watch, and a client certificate that matches no user.
  *
  * Writes, logins, administration and all denied calls are always recorded. Recording reads is optional. Lease
  * keep-alives are only counted, and the count is recorded once a minute. A continuous copy of the log
@@ -9,16 +10,24 @@
  * - Nothing is allocated for a call that is not recorded.
  * - Only names and keys are read from a request (described_call.ts).
  * - `end` does not throw.
+ * - The end of each started watch is recorded once. If reads are not audited, it is recorded only when the
+ *   user lost access to the keys.
  */
 import { KvError, outcomeCode } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Middleware, ServiceCall } from '../../service/pipeline.ts';
-import type { LoginResult } from '../../service/service.ts';
+import type { AuthService, LoginResult, Service, WatchHandle, WatchSink } from '../../service/service.ts';
 import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
-import { type CallOrigin, callerFields } from './caller_fields.ts';
 import { isDenial } from './denials.ts';
-import { type AuditLevel, auditLevelOf, auditNameOf, describeCall } from './described_call.ts';
+import {
+  type AuditLevel,
+  auditLevelOf,
+  auditNameOf,
+  type CallOrigin,
+  callerFields,
+  describeCall,
+} from './described_call.ts';
 
 const COUNTS_INTERVAL_MS = 60_000;
 
@@ -35,7 +44,7 @@ export interface RecordSink {
   refused(operation: string): void;
 }
 
-export interface AuditMiddlewareOptions {
+interface AuditMiddlewareOptions {
   readonly log: RecordSink;
   readonly clock: Clock;
   /** Whether reads are recorded as well. */
@@ -205,4 +214,80 @@ function revisionOf(operation: string, answer: unknown): number | undefined {
   const revision =
     typeof answer === 'object' && answer !== null ? Reflect.get(answer, 'revision') : undefined;
   return typeof revision === 'number' ? revision : undefined;
+}
+
+type Options = Pick<AuditMiddlewareOptions, 'log' | 'clock' | 'reads' | 'natsServer'>;
+
+export function withRecordedWatches(service: Service, options: Options): Service {
+  return {
+    ...service,
+    auth: withRecordedCertificates(service.auth, options),
+    async watch(request, sink, call) {
+      // Format the fields now, because the request's bytes are valid only during this call.
+      const fields = `${callerFields(call ?? {}, options.natsServer?.())},"operation":"watchEnd"${describeCall({ operation: 'watch', request }, undefined).fields}`;
+      const watch = new RecordedWatch(options, fields, sink);
+      return watch.wrapHandle(await service.watch(request, watch, call));
+    },
+  };
+}
+
+class RecordedWatch implements WatchSink {
+  readonly #options: Options;
+  readonly #fields: string;
+  readonly #sink: WatchSink;
+  readonly #sinceMs: number;
+  #ended = false;
+
+  constructor(options: Options, fields: string, sink: WatchSink) {
+    this.#options = options;
+    this.#fields = fields;
+    this.#sink = sink;
+    this.#sinceMs = options.clock.monotonicMs();
+  }
+
+  wrapHandle(handle: WatchHandle): WatchHandle {
+    return {
+      fromRevision: handle.fromRevision,
+      resume: () => handle.resume(),
+      progress: () => handle.progress(),
+      cancel: () => {
+        handle.cancel();
+        this.#recordEnd('OK');
+      },
+    };
+  }
+
+  deliver(batch: Parameters<WatchSink['deliver']>[0]): boolean {
+    return this.#sink.deliver(batch);
+  }
+
+  end(error: Error): void {
+    this.#recordEnd(error instanceof KvError ? error.code : 'INTERNAL');
+    this.#sink.end(error);
+  }
+
+  #recordEnd(result: string): void {
+    if (this.#ended) return;
+    this.#ended = true;
+    const { log, reads } = this.#options;
+    if (!reads && !isDenial(result)) return;
+    const tookMs = Math.round(this.#options.clock.monotonicMs() - this.#sinceMs);
+    log.add('watchEnd', `"event":"call"${this.#fields},"result":"${result}","tookMs":${tookMs}`);
+  }
+}
+
+function withRecordedCertificates(auth: AuthService, { log }: Options): AuthService {
+  return {
+    ...auth,
+    identifyCertificate(commonName, caller) {
+      try {
+        return auth.identifyCertificate(commonName, caller);
+      } catch (error) {
+        const result = error instanceof KvError ? error.code : 'INTERNAL';
+        const who = callerFields({ caller }, undefined, commonName);
+        log.add('certificate', `"event":"call"${who},"operation":"certificate","result":"${result}"`);
+        throw error;
+      }
+    },
+  };
 }

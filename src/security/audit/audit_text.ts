@@ -11,7 +11,7 @@
  */
 import { hash } from 'node:crypto';
 
-export const MAX_TEXT_BYTES = 256;
+const MAX_TEXT_BYTES = 256;
 const PREFIX_BYTES = 128;
 
 /** Text that needs no JSON escaping: printable ASCII without quotes and backslashes. */

@@ -1,18 +1,20 @@
 /**
- * Describes a service call for the audit log: the operation and the keys, users or members that it affects.
+ * Describes a service call for the audit log: the caller, the operation and the keys, users or members that
+ * it affects.
  *
  * Invariants:
  * - Fields are selected explicitly, so values, passwords and tokens are never recorded.
  * - Operation names come from a fixed list.
+ * - At most `MAX_LISTED` keys and ranges are listed. The rest are counted in `more`.
  */
-
 import type { Command, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
+import type { Caller } from '../../service/caller.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { ServiceCall } from '../../service/pipeline.ts';
 import { writtenCommand } from '../../service/pipeline.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../wire/messages/messages.ts';
-import { AffectedKeys } from './affected_keys.ts';
 import { jsonBytes, textField } from './audit_text.ts';
 
 /**
@@ -79,7 +81,7 @@ const AUDIT_NAMES: Readonly<Record<string, string>> = {
 export const auditLevelOf = (operation: string): AuditLevel => AUDIT_LEVELS.get(operation) ?? 'always';
 export const auditNameOf = (operation: string): string => AUDIT_NAMES[operation] ?? operation;
 
-export interface CallDescription {
+interface CallDescription {
   readonly operation: string;
   /** JSON fields, each preceded by a comma. */
   readonly fields: string;
@@ -256,4 +258,68 @@ function quotaFields(prefix: unknown, limits: unknown): string {
     numberField(name, propertyOf(limits, name)),
   );
   return `,"prefix":${jsonBytes(userKey(prefix))}${fields.join('')}`;
+}
+
+const MAX_LISTED = 16;
+
+class AffectedKeys {
+  #keys = '';
+  #ranges = '';
+  #listed = 0;
+  #more = 0;
+
+  /** Adds a range, or a single key if `end` is undefined. Both arguments are in stored form. */
+  add(key: Uint8Array, end: Uint8Array | undefined): void {
+    if (this.#listed === MAX_LISTED) {
+      this.#more++;
+      return;
+    }
+    this.#listed++;
+    if (end === undefined) this.#keys += `${this.#keys === '' ? '' : ','}${keyToJson(key)}`;
+    else this.#ranges += `${this.#ranges === '' ? '' : ','}{"from":${keyToJson(key)}${endField(end)}}`;
+  }
+
+  /** Returns the JSON fields, each preceded by a comma. */
+  fields(): string {
+    const keys = this.#keys === '' ? '' : `,"keys":[${this.#keys}]`;
+    const ranges = this.#ranges === '' ? '' : `,"ranges":[${this.#ranges}]`;
+    return keys + ranges + (this.#more === 0 ? '' : `,"more":${this.#more}`);
+  }
+}
+
+const keyToJson = (key: Uint8Array): string => jsonBytes(userKey(key));
+
+/** Omits `to` for a range that extends to the end of the key space. */
+function endField(end: Uint8Array): string {
+  return end.length === 1 && end[0] === USER_SPACE_END[0] ? '' : `,"to":${keyToJson(end)}`;
+}
+
+export interface CallOrigin {
+  readonly identity?: Identity | undefined;
+  readonly caller?: Caller | undefined;
+}
+
+/**
+ * Returns the JSON fields, each preceded by a comma.
+ * @param natsServer HOST:PORT of the node's NATS server, which does not reveal the addresses of its clients.
+ * @param claimedUser The unverified user name from a login attempt or a certificate.
+ */
+export function callerFields(
+  { identity, caller }: CallOrigin,
+  natsServer?: string,
+  claimedUser?: unknown,
+): string {
+  let fields = '';
+  if (typeof claimedUser === 'string') fields = textField('user', claimedUser);
+  else if (identity !== undefined && identity.user !== '') {
+    // A certificate identity never expires, whereas a password login issues a token that does.
+    const isCertificate = identity.expiresAtMs === 0 && caller?.certificateName === identity.user;
+    fields = `${textField('user', identity.user)},"by":"${isCertificate ? 'certificate' : 'token'}"`;
+  }
+  if (caller === undefined) return fields;
+  fields += `,"door":"${caller.door}"`;
+  const relay = caller.door === 'nats' && natsServer !== undefined ? `nats://${natsServer}` : undefined;
+  return (
+    fields + textField('address', caller.address ?? relay) + textField('certificate', caller.certificateName)
+  );
 }

@@ -21,8 +21,8 @@ import type { Clock } from '../../foundation/ports.ts';
 import type { AuditSettings } from '../../foundation/settings/config_schema.ts';
 import { type Disk, DiskError, type DiskFile } from '../../storage/disk/disk.ts';
 import { jsonText } from './audit_text.ts';
+import type { HeadSigner } from './chain.ts';
 import { type ChainedRecord, chainedLine, FIRST_HASH, headText } from './chain.ts';
-import type { HeadSigner } from './head_keys.ts';
 import { fileName, type LogFile, listFileNumbers, readFirstRecord, readTail } from './log_files.ts';
 import type { QueuedRecord, RecordQueue } from './record_queue.ts';
 

@@ -9,14 +9,14 @@
  * - All problems are counted, and at most `MAX_PROBLEMS` are listed.
  */
 import type { Disk } from '../../storage/disk/disk.ts';
+import type { HeadVerifier } from './chain.ts';
 import { type ChainedRecord, expectedLineHash, FIRST_HASH, headText, parseRecord } from './chain.ts';
-import type { HeadVerifier } from './head_keys.ts';
-import { type LogLine, logLines } from './log_lines.ts';
+import { type LogLine, logLines } from './log_files.ts';
 import { MAX_UNSIGNED_MS, MAX_UNSIGNED_RECORDS } from './log_writer.ts';
 
 const MAX_PROBLEMS = 100;
 
-export type ProblemKind =
+type ProblemKind =
   | 'changed'
   | 'missing'
   | 'misplaced'
@@ -37,7 +37,7 @@ export interface RecordPosition {
   readonly time: string;
 }
 
-export interface IntactRange {
+interface IntactRange {
   readonly from: RecordPosition;
   to: RecordPosition;
 }

@@ -27,13 +27,13 @@ import {
   time,
 } from './der.ts';
 import { alternativeNames, distinguishedName } from './names.ts';
-import { OID } from './object_ids.ts';
 import { pemOf } from './pem.ts';
 import {
   authorityKeyIdentifier,
   extension,
   extensionOf,
   fieldsOf,
+  OID,
   SIGNATURE_ALGORITHM,
   signDer,
 } from './x509.ts';
@@ -52,7 +52,7 @@ export interface CertificateAndKey {
   readonly keyPem: string;
 }
 
-export interface AuthorityOptions {
+interface AuthorityOptions {
   readonly name: string;
   readonly days?: number | undefined;
   /** The current Unix time in milliseconds. */
@@ -60,7 +60,7 @@ export interface AuthorityOptions {
   readonly uris?: readonly string[];
 }
 
-export type CertificateUsage = 'server' | 'client' | 'node';
+type CertificateUsage = 'server' | 'client' | 'node';
 
 export interface CertificateOptions {
   readonly commonName: string;

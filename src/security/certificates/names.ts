@@ -17,8 +17,7 @@ import {
   sequence,
   TAG,
 } from './der.ts';
-import { OID } from './object_ids.ts';
-import { extensionOf, fieldsOf } from './x509.ts';
+import { extensionOf, fieldsOf, OID } from './x509.ts';
 
 /** The limit set by X.509. */
 const MAX_COMMON_NAME_LENGTH = 64;

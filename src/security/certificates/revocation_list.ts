@@ -23,13 +23,13 @@ import {
   TAG,
   time,
 } from './der.ts';
-import { OID } from './object_ids.ts';
 import { pemBlocks, pemOf } from './pem.ts';
 import {
   authorityKeyIdentifier,
   extension,
   fieldsOf,
   findExtension,
+  OID,
   SIGNATURE_ALGORITHM,
   signDer,
 } from './x509.ts';
@@ -38,7 +38,7 @@ export const CRL_PEM_LABEL = 'X509 CRL';
 /** The name of an authority's list, in the folder of its certificate. */
 export const CRL_FILE_NAME = 'revoked.pem';
 
-export interface RevocationOptions {
+interface RevocationOptions {
   readonly days?: number | undefined;
   /** The current Unix time in milliseconds. */
   readonly nowMs: number;
@@ -107,7 +107,7 @@ function entriesOf(pem: string, authority: X509Certificate): Map<string, Buffer>
   );
 }
 
-export interface IssuerId {
+interface IssuerId {
   /** The DER-encoded distinguished name. */
   readonly name: Buffer;
   /** Distinguishes authorities of the same name. Optional in certificates and lists. */

@@ -10,7 +10,7 @@ import { parseTokenSetting } from '../../foundation/settings/token_setting.ts';
 import { ClusterTokens } from './cluster_tokens.ts';
 import { IssuerTokens } from './issuer_tokens.ts';
 import type { CheckedToken, IssuedToken, JwtTokens } from './jwt_port.ts';
-import { invalidTokenError, throwTokenError } from './token_errors.ts';
+import { invalidTokenError, throwTokenError } from './verification.ts';
 
 /** @throws KvError CONFIG_INVALID if a key file is missing or contains no suitable key */
 export async function openJwtTokens(

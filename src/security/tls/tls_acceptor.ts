@@ -1,19 +1,27 @@
 /**
- * Server-side TLS for a port that may also accept plaintext connections.
+ * Server-side TLS for a port that may also accept plaintext connections, and the validation of a client's
+ * certificate.
  *
  * A TLS connection starts with the bytes 22 and 3. No supported plaintext protocol does: as a Kvorum frame
  * length they would mean a first frame of at least 790 bytes, and HTTP starts with letters.
+ *
+ * A client's certificate is validated after the handshake. A rejection during it gives the client only an
+ * alert code, and often not even that.
  *
  * Invariants:
  * - TLS 1.3 is required.
  * - Handshakes have a timeout.
  * - After a certificate reload, new connections are validated against the new files, including resumed
  *   sessions.
+ * - If certificates are required, only clients with a valid one are accepted. Node reports a resumed session
+ *   as authorized even if it began without a certificate, so its presence is checked too.
  */
 import { Socket } from 'node:net';
 import { createServer, type Server, type TLSSocket } from 'node:tls';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { peek } from '../../foundation/streams/net_streams.ts';
+import { namesOf } from '../certificates/names.ts';
 import type { TlsCredentials } from './tls_credentials.ts';
 
 const HANDSHAKE = 22;
@@ -23,9 +31,9 @@ const MAJOR_VERSION = 3;
  * Whether to request a client certificate. With 'judged', `accept` receives every connection and must
  * validate the certificate, so it can explain a rejection to the peer.
  */
-export type CertificateRequestMode = 'no' | 'judged';
+type CertificateRequestMode = 'no' | 'judged';
 
-export interface TlsAcceptorOptions {
+interface TlsAcceptorOptions {
   readonly credentials: TlsCredentials;
   readonly clientCertificates: CertificateRequestMode;
   /** Whether plaintext connections are also accepted. */
@@ -120,3 +128,49 @@ const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: S
 /** Prefers the error code, because OpenSSL messages are cluttered with source locations. */
 const reasonOf = (error: Error): string =>
   'code' in error && typeof error.code === 'string' ? error.code : error.message;
+
+const MAX_DISPLAY_NAME_LENGTH = 64;
+
+/** Whether clients must present a certificate. With 'optional', a presented one must still be valid. */
+export type ClientCertificates = 'no' | 'optional' | 'yes';
+
+export interface CertificateCheck {
+  /** The user name. Undefined if there is no certificate or it has no common name. */
+  readonly name: string | undefined;
+  /** Why the client is rejected, or undefined if it is accepted. */
+  readonly refusal: KvError | undefined;
+}
+
+/** @param invalid Why the certificate failed verification, if it did. */
+export function checkClientCertificate(
+  socket: TLSSocket,
+  policy: ClientCertificates,
+  invalid: string | undefined,
+): CertificateCheck {
+  if (policy === 'no') return { name: undefined, refusal: undefined };
+  const certificate = socket.getPeerX509Certificate();
+  if (certificate === undefined) {
+    const refusal =
+      policy === 'yes'
+        ? new KvError(
+            'AUTH_FAILED',
+            'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key',
+          )
+        : undefined;
+    return { name: undefined, refusal };
+  }
+  let name: string | undefined;
+  let problem = invalid;
+  try {
+    // The empty name is reserved for the cluster's internal identity.
+    name = namesOf(certificate.raw).commonName || undefined;
+  } catch (error) {
+    problem ??= messageOf(error);
+  }
+  if (problem === undefined) return { name, refusal: undefined };
+  const subject = name === undefined ? 'this client' : JSON.stringify(name.slice(0, MAX_DISPLAY_NAME_LENGTH));
+  return {
+    name,
+    refusal: new KvError('AUTH_FAILED', `the node refuses the certificate of ${subject}: ${problem}`),
+  };
+}

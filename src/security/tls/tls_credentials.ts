@@ -19,7 +19,7 @@ const POLL_INTERVAL_MS = 1_000;
 const DAY_MS = 86_400_000;
 const WARN_DAYS = 14;
 
-export interface TlsCredentialsOptions {
+interface TlsCredentialsOptions {
   readonly files: TlsFiles;
   readonly ports: Ports;
   readonly logger: Logger;

@@ -10,9 +10,9 @@
 import { X509Certificate } from 'node:crypto';
 import type { DetailedPeerCertificate, TLSSocket } from 'node:tls';
 import { objectId, sequence } from '../certificates/der.ts';
-import { OID } from '../certificates/object_ids.ts';
 import { pemOf } from '../certificates/pem.ts';
 import { isSameIssuer, issuedBy, type RevocationList } from '../certificates/revocation_list.ts';
+import { OID } from '../certificates/x509.ts';
 
 /** OpenSSL's trust settings, which follow the certificate in a TRUSTED CERTIFICATE block. */
 const TRUSTED_USES = sequence(sequence(objectId(OID.serverAuth), objectId(OID.clientAuth)));

@@ -6,14 +6,16 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { readConfigFile } from '../../../src/cli/config/config_file.ts';
-import { effectiveSettings } from '../../../src/cli/config/effective_settings.ts';
-import { environmentSettings, unknownVariables, variableOf } from '../../../src/cli/config/environment.ts';
-import { settingsAsJson, settingsAsYaml } from '../../../src/cli/config/format_settings.ts';
+import { readConfigFile, settingsAsJson, settingsAsYaml } from '../../../src/cli/config/config_file.ts';
+import {
+  effectiveSettings,
+  environmentSettings,
+  unknownVariables,
+  variableOf,
+} from '../../../src/cli/config/effective_settings.ts';
 import { knownSettings } from '../../../src/cli/config/known_settings.ts';
+import { errorsPage, settingsPage } from '../../../src/cli/config/reference_pages.ts';
 import { readSettings } from '../../../src/cli/config/setting_options.ts';
-import { page as settingsPage } from '../../../src/cli/config/settings_page.ts';
-import { page as errorsPage } from '../../../src/cli/terminal/errors_page.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { test } from '../../suite.ts';

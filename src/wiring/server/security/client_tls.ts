@@ -18,8 +18,8 @@ import {
   type CertificateCheck,
   type ClientCertificates,
   checkClientCertificate,
-} from '../../../security/tls/client_certificate.ts';
-import { TlsAcceptor } from '../../../security/tls/tls_acceptor.ts';
+  TlsAcceptor,
+} from '../../../security/tls/tls_acceptor.ts';
 import { TlsCredentials } from '../../../security/tls/tls_credentials.ts';
 import { ByteWriter } from '../../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../../wire/client/client_frames.ts';

@@ -1,13 +1,15 @@
 /**
- * Generates docs/configuration.md from the config schema. `npm run docs` writes the page, and a test checks
- * that it is current.
+ * Generates docs/configuration.md from the config schema, and docs/errors.md from the error codes and their
+ * guide. `npm run docs` writes the pages, and a test checks that they are current.
  */
-import { markdownTable } from '../terminal/markdown_table.ts';
+
+import { ERROR_CODES, type ErrorCode } from '../../foundation/errors.ts';
+import { ERROR_GUIDE } from '../terminal/error_advice.ts';
 import { formatAmount } from './amounts.ts';
-import { variableOf } from './environment.ts';
+import { variableOf } from './effective_settings.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';
 
-const INTRODUCTION = `# Configuration
+const SETTINGS_INTRODUCTION = `# Configuration
 
 Settings of a server come from three places.
 Options of \`kvorum serve\` come before environment variables, those before a file, and that before the defaults.
@@ -58,7 +60,7 @@ const SECTION_TITLES: Readonly<Record<string, string>> = {
   log: 'the form of the log, and what counts as slow',
 };
 
-export function page(): string {
+export function settingsPage(): string {
   const sections = [...new Set(knownSettings().map(({ section }) => section))];
   const tables = sections.map((section) => {
     const rows = knownSettings()
@@ -68,7 +70,7 @@ export function page(): string {
     const heading = ['setting', 'default', 'allowed', 'what it does'];
     return `${title}\n\n${markdownTable([heading, ...rows])}`;
   });
-  return `${INTRODUCTION}${tables.join('\n\n')}\n`;
+  return `${SETTINGS_INTRODUCTION}${tables.join('\n\n')}\n`;
 }
 
 function rowOf(setting: KnownSetting): string[] {
@@ -85,4 +87,56 @@ function allowedValuesText({ name, min, max, enumValues, isNumber }: KnownSettin
   return max === undefined || max === Number.MAX_SAFE_INTEGER
     ? `from ${from}`
     : `${from} to ${formatAmount(name, max)}`;
+}
+
+const ERRORS_INTRODUCTION = `# Errors
+
+Every call fails with a \`KvError\`.
+Judge it by its fields, never by its text.
+
+- \`code\` says what happened, and never changes its meaning.
+- \`retryable\`: the same call may succeed later without anyone's help.
+  Clients have retried until the time of the call was over.
+- \`maybeApplied\`: the write may have taken effect all the same.
+  Read before you repeat it, or make it a transaction that compares.
+- \`details\` has facts for programs: file, offset, limit.
+  \`cause\` is the error beneath.
+
+\`\`\`ts
+import { KvError } from 'kvorum';
+
+try {
+  await store.put('counter', '1');
+} catch (error) {
+  if (!(error instanceof KvError)) throw error;
+  if (error.maybeApplied) console.log('read it first:', await store.get('counter'));
+  else if (error.retryable) console.log('later:', error.code);
+  else throw error;
+}
+\`\`\`
+
+In the table, "unsure" marks codes that by themselves leave it open whether a write took effect.
+Any other one may have \`maybeApplied\` too, when an earlier attempt of the same call got no answer.
+
+`;
+
+export function errorsPage(): string {
+  const codes = Object.keys(ERROR_CODES) as ErrorCode[];
+  const rows = codes.sort().map((code) => {
+    const { means, help = '', unsure } = ERROR_GUIDE[code];
+    const retryable = ERROR_CODES[code][1] ? 'yes' : '';
+    return [`\`${code}\``, retryable, unsure ? 'unsure' : '', means, help];
+  });
+  const heading = ['code', 'retryable', 'applied?', 'what it means', 'what to do'];
+  return `${ERRORS_INTRODUCTION}${markdownTable([heading, ...rows])}\n`;
+}
+
+/** Aligns the columns as the project's formatter does. */
+function markdownTable(rows: readonly (readonly string[])[]): string {
+  const [heading = []] = rows;
+  const widths = heading.map((_, at) => Math.max(3, ...rows.map((row) => (row[at] ?? '').length)));
+  const lineOf = (cells: readonly string[]): string =>
+    `| ${widths.map((width, at) => (cells[at] ?? '').padEnd(width)).join(' | ')} |`;
+  const rule = lineOf(widths.map((width) => '-'.repeat(width)));
+  return [lineOf(heading), rule, ...rows.slice(1).map(lineOf)].join('\n');
 }
