@@ -154,7 +154,12 @@ export function parseSegment(name: string): LogSegment | undefined {
   if (first < 1 || last < first) return undefined;
   return {
     generation: match[1]!,
-    ...{ first, last, revision: revision!, fromMs: fromMs!, toMs: toMs!, leaseTerm: leaseTerm! },
+    first,
+    last,
+    revision: revision!,
+    fromMs: fromMs!,
+    toMs: toMs!,
+    leaseTerm: leaseTerm!,
   };
 }
 

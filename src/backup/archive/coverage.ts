@@ -185,7 +185,13 @@ function examine(
     };
   });
   return {
-    ...{ ...generation, lineage, beganMs, end, ranges, segments, lastObject: furthest(points) },
+    ...generation,
+    lineage,
+    beganMs,
+    end,
+    ranges,
+    segments,
+    lastObject: furthest(points),
     firstRevision: lowest(points.map(({ revision }) => revision).filter((revision) => revision > 0)),
     isPruned:
       points.length === 0 && progress === undefined && (record === undefined || record.end !== undefined),

@@ -211,7 +211,10 @@ export class ArchiveSession implements LogCopier {
       await left.close(target);
     }
     const { open, verdict = this.#mismatch } = await openGeneration({
-      ...{ target, key: seal.key, probe: this.probe, left: left?.name },
+      target,
+      key: seal.key,
+      probe: this.probe,
+      left: left?.name,
       markDamaged: (archive, name, problem) => this.#audit.markDamaged(archive, name, problem),
     });
     await open.saveRecord(target);

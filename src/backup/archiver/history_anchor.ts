@@ -88,7 +88,10 @@ export class HistoryAnchor {
     const { index, term } = added.at(-1) ?? point;
     const command = added.findLast(isCommand);
     this.#point = {
-      ...{ clusterId: point.clusterId, index, term, witness: command ?? point.witness },
+      clusterId: point.clusterId,
+      index,
+      term,
+      witness: command ?? point.witness,
       lineage: lineageUpTo(mergeLineages(point.lineage, lineage), index),
     };
   }

@@ -54,7 +54,8 @@ export class ClusterLogSource implements LogSource {
     this.#client ??= this.#connect();
     const attemptTimeoutMs = request.waitMs + RESPONSE_TIMEOUT_MS;
     const call = plainCall({
-      ...{ opcode: OPCODE.ARCHIVE_LOG, attemptTimeoutMs },
+      opcode: OPCODE.ARCHIVE_LOG,
+      attemptTimeoutMs,
       write: (writer) => writeLogPageRequest(writer, { ...request, reader: this.#reader }),
       read: (reader) => readLogPage(reader, request.from),
     });

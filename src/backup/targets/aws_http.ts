@@ -38,7 +38,11 @@ export async function signRequest(
   { nowMs, ...scope }: { readonly service: string; readonly region: string; readonly nowMs: number },
 ): Promise<HttpRequest> {
   const { url, headers } = await new AwsV4Signer({
-    ...{ ...credentials, ...scope, ...request, url: request.url.toString(), body: request.body ?? null },
+    ...credentials,
+    ...scope,
+    ...request,
+    url: request.url.toString(),
+    body: request.body ?? null,
     datetime: new Date(nowMs).toISOString().replace(/[:-]|\.\d{3}/g, ''),
   }).sign();
   return { ...request, url, headers: Object.fromEntries(headers) };

@@ -154,8 +154,11 @@ async function fromProfile(
     );
   if (arn === undefined) return undefined;
   const role = {
-    ...{ arn, endpoint: endpointOf(context.env, 'STS'), sessionName: settings.get('role_session_name') },
-    ...{ durationSeconds: settings.get('duration_seconds'), externalId: settings.get('external_id') },
+    arn,
+    endpoint: endpointOf(context.env, 'STS'),
+    sessionName: settings.get('role_session_name'),
+    durationSeconds: settings.get('duration_seconds'),
+    externalId: settings.get('external_id'),
   };
   return assumeRole(context, role, await roleSource(context, profile, settings, dependents));
 }
@@ -252,17 +255,21 @@ function assumeRole(
   return fetchCredentials(context, `the role ${role.arn}`, async () => {
     const isToken = typeof source === 'string';
     const form = new URLSearchParams({
-      ...{ Action: isToken ? 'AssumeRoleWithWebIdentity' : 'AssumeRole', Version: '2011-06-15' },
-      ...{ RoleArn: role.arn, RoleSessionName: role.sessionName ?? 'kvorum-backup' },
+      Action: isToken ? 'AssumeRoleWithWebIdentity' : 'AssumeRole',
+      Version: '2011-06-15',
+      RoleArn: role.arn,
+      RoleSessionName: role.sessionName ?? 'kvorum-backup',
     });
     if (role.durationSeconds !== undefined) form.set('DurationSeconds', role.durationSeconds);
     if (isToken) form.set('WebIdentityToken', readToken(source));
     else if (role.externalId !== undefined) form.set('ExternalId', role.externalId);
     const region = regionOf(context.env);
     const request = {
-      ...{ method: 'POST', url: role.endpoint ?? new URL(`https://${awsHost('sts', region)}/`) },
+      method: 'POST',
+      url: role.endpoint ?? new URL(`https://${awsHost('sts', region)}/`),
       headers: { 'content-type': 'application/x-www-form-urlencoded' },
-      ...{ body: Buffer.from(form.toString()), timeoutMs: TIMEOUT_MS },
+      body: Buffer.from(form.toString()),
+      timeoutMs: TIMEOUT_MS,
     };
     const scope = { service: 'sts', region, nowMs: context.clock.wallMs() };
     const xml = await ask(context, isToken ? request : await signRequest(request, source, scope));

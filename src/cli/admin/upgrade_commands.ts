@@ -71,7 +71,10 @@ async function fetchUpgradeStatus(admin: AdminClient): Promise<UpgradeStatus> {
     .filter(({ release }) => release === '0.1.0')
     .map(({ id }) => `node ${id} runs 0.1.0`);
   return {
-    ...{ level: 0, knownLevel: 0, members: memberReleases, heldBack: [] },
+    level: 0,
+    knownLevel: 0,
+    members: memberReleases,
+    heldBack: [],
     waitingFor: `${old.join(', ')}: install the new release there and start it again`,
   };
 }

@@ -9,7 +9,7 @@ import type { Command } from 'commander';
 import { ArchiveReader, readArchive } from '../../backup/archive/archive_reader.ts';
 import { type ArchivePoint, pointOf, type RestorableRange } from '../../backup/archive/coverage.ts';
 import { healthOf, verifyArchive } from '../../backup/archive_health.ts';
-import type { Archiver, HeldLock } from '../../backup/archiver/archiver.ts';
+import type { HeldLock } from '../../backup/archiver/archiver.ts';
 import { pruneArchive } from '../../backup/archiver/retention.ts';
 import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { connect, resolveTransport } from '../../connect.ts';
@@ -98,7 +98,7 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
   const credentials = await resolveCredentials(globals);
   const tls = tlsOf(globals);
   const transport = await resolveTransport({ endpoints: endpointsOf(globals), tls });
-  const [{ Archiver: Made }, { ClusterLogSource }, { pinoLogger }] = await Promise.all([
+  const [{ Archiver }, { ClusterLogSource }, { pinoLogger }] = await Promise.all([
     import('../../backup/archiver/archiver.ts'),
     import('../../backup/archiver/log_source.ts'),
     import('../../foundation/observability/pino_logger.ts'),
@@ -108,8 +108,15 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
   const client = (): ClusterClient =>
     new ClusterClient({ ...transport, ...credentials, ports, name: 'kvorum-backup' });
   const source = new ClusterLogSource(client, targetId);
-  const archiver: Archiver = new Made({
-    ...{ target, source, ports, snapshotEveryMs, keepMs, logEveryMs, leaseTtlMs, rereadBytesPerDay },
+  const archiver = new Archiver({
+    target,
+    source,
+    ports,
+    snapshotEveryMs,
+    keepMs,
+    logEveryMs,
+    leaseTtlMs,
+    rereadBytesPerDay,
     logger: pinoLogger('info', { pid: process.pid }, { format: 'auto' }),
     seal: { compress: flags.compress === true, key, random: ports.random },
     id: Buffer.from(ports.random.bytes(8)).toString('hex'),
@@ -184,13 +191,19 @@ async function showStatus(flags: StatusFlags, isJson: boolean): Promise<void> {
   if (problems.length > 0) process.exitCode = EXIT_FAILED;
   if (isJson) {
     printJson({
-      ...{ place: target.displayName, ok: problems.length === 0, problems },
+      place: target.displayName,
+      ok: problems.length === 0,
+      problems,
       ranges: ranges.map(({ generation, from, to }) => ({
-        ...{ generation: generation.name, cluster: generation.clusterId },
-        ...{ from: pointJson(from), to: pointJson(to) },
+        generation: generation.name,
+        cluster: generation.clusterId,
+        from: pointJson(from),
+        to: pointJson(to),
       })),
       gaps: gaps.map(({ generation, after, before }) => ({
-        ...{ generation: generation.name, after: pointJson(after), before: pointJson(before) },
+        generation: generation.name,
+        after: pointJson(after),
+        before: pointJson(before),
       })),
       damaged,
       lastObject: last.name === '' ? null : { name: last.name, time: timeText(last.modifiedMs) },
@@ -242,8 +255,11 @@ async function listBackup(flags: TargetFlags, isJson: boolean): Promise<void> {
   if (isJson) {
     for (const { generation, snapshot, to, segments } of rows)
       printJson({
-        ...{ generation: generation.name, cluster: generation.clusterId },
-        ...{ snapshot: pointJson(snapshot), logTo: pointJson(to), logObjects: segments },
+        generation: generation.name,
+        cluster: generation.clusterId,
+        snapshot: pointJson(snapshot),
+        logTo: pointJson(to),
+        logObjects: segments,
       });
     return;
   }

@@ -11,263 +11,161 @@ import { CONFIG_VARIABLE } from './variables.ts';
 /** etcd's standard port, where its clients connect by default. */
 export const ETCD_LISTEN = '127.0.0.1:2379';
 
-export interface SettingOptions {
-  readonly config?: string;
-  readonly listen?: string;
-  readonly peerListen?: string;
-  readonly etcdListen?: string;
-  readonly advertise?: string;
-  readonly peerAdvertise?: string;
-  readonly nats?: string;
-  readonly certFile?: string;
-  readonly keyFile?: string;
-  readonly clientCertAuth?: string | boolean;
-  readonly trustedCaFile?: string;
-  readonly clientCrlFile?: string;
-  readonly insecure?: string | boolean;
-  readonly authToken?: string;
-  readonly peerCertFile?: string;
-  readonly peerKeyFile?: string;
-  readonly peerTrustedCaFile?: string;
-  readonly peerCrlFile?: string;
-  readonly peerCertAllowedCn?: string;
-  readonly peerCertAllowedHostname?: string;
-  readonly durability?: string;
-  readonly tree?: string;
-  readonly logLevel?: string;
-  readonly logFormat?: string;
-  readonly auditDir?: string;
-  readonly probeListen?: string;
-  readonly listenMetricsUrls?: string;
-}
-
 interface SettingOption {
-  readonly option: Exclude<keyof SettingOptions, 'config'>;
-  readonly flag: string;
-  /** The value placeholder. Square brackets make the value optional, and the bare flag then means yes. */
-  readonly value: string;
-  readonly section: string;
-  readonly name: string;
+  /** In commander's syntax. Square brackets make the value optional, and the bare flag then means yes. */
+  readonly flags: string;
+  readonly setting: readonly [section: string, name: string];
   readonly about: string;
 }
 
-const OPTIONS: readonly SettingOption[] = [
-  {
-    option: 'listen',
-    flag: '--listen',
-    value: '<host:port>',
-    section: 'server',
-    name: 'clientListen',
+/** Keyed by the name under which commander reports the option. */
+const OPTIONS = {
+  listen: {
+    flags: '--listen <host:port>',
+    setting: ['server', 'clientListen'],
     about: 'where clients connect (default 127.0.0.1:7400)',
   },
-  {
-    option: 'peerListen',
-    flag: '--peer-listen',
-    value: '<host:port>',
-    section: 'server',
-    name: 'peerListen',
+  peerListen: {
+    flags: '--peer-listen <host:port>',
+    setting: ['server', 'peerListen'],
     about: 'where other nodes connect (default 127.0.0.1:7401); "none" where they use a NATS server',
   },
-  {
-    option: 'etcdListen',
-    flag: '--etcd-listen',
-    value: '<host:port>',
-    section: 'server',
-    name: 'etcdListen',
+  etcdListen: {
+    flags: '--etcd-listen <host:port>',
+    setting: ['server', 'etcdListen'],
     about: `where clients of etcd connect as well; "none" for nowhere else (default ${ETCD_LISTEN} if that is free)`,
   },
-  {
-    option: 'advertise',
-    flag: '--advertise',
-    value: '<host:port>',
-    section: 'server',
-    name: 'clientAdvertise',
+  advertise: {
+    flags: '--advertise <host:port>',
+    setting: ['server', 'clientAdvertise'],
     about: 'the address clients are told, where it differs',
   },
-  {
-    option: 'peerAdvertise',
-    flag: '--peer-advertise',
-    value: '<host:port>',
-    section: 'server',
-    name: 'peerAdvertise',
+  peerAdvertise: {
+    flags: '--peer-advertise <host:port>',
+    setting: ['server', 'peerAdvertise'],
     about: 'the address other nodes are told, where it differs',
   },
-  {
-    option: 'nats',
-    flag: '--nats',
-    value: '<servers>',
-    section: 'nats',
-    name: 'servers',
+  nats: {
+    flags: '--nats <servers>',
+    setting: ['nats', 'servers'],
     about: 'NATS servers on which clients are served and other nodes reached, separated by commas',
   },
-  {
-    option: 'certFile',
-    flag: '--cert-file',
-    value: '<file>',
-    section: 'tls',
-    name: 'certFile',
+  certFile: {
+    flags: '--cert-file <file>',
+    setting: ['tls', 'certFile'],
     about: 'certificate that clients are shown: they have to use TLS then',
   },
-  {
-    option: 'keyFile',
-    flag: '--key-file',
-    value: '<file>',
-    section: 'tls',
-    name: 'keyFile',
+  keyFile: {
+    flags: '--key-file <file>',
+    setting: ['tls', 'keyFile'],
     about: 'private key of --cert-file',
   },
-  {
-    option: 'trustedCaFile',
-    flag: '--trusted-ca-file',
-    value: '<file>',
-    section: 'tls',
-    name: 'trustedCaFile',
+  trustedCaFile: {
+    flags: '--trusted-ca-file <file>',
+    setting: ['tls', 'trustedCaFile'],
     about: "authorities that clients' certificates must come from",
   },
-  {
-    option: 'clientCertAuth',
-    flag: '--client-cert-auth',
-    value: '[mode]',
-    section: 'tls',
-    name: 'clientCertAuth',
+  clientCertAuth: {
+    flags: '--client-cert-auth [mode]',
+    setting: ['tls', 'clientCertAuth'],
     about: 'whether clients must show a certificate: yes (default with --trusted-ca-file), optional or no',
   },
-  {
-    option: 'clientCrlFile',
-    flag: '--client-crl-file',
-    value: '<file>',
-    section: 'tls',
-    name: 'crlFile',
+  clientCrlFile: {
+    flags: '--client-crl-file <file>',
+    setting: ['tls', 'crlFile'],
     about: 'revoked certificates of clients',
   },
-  {
-    option: 'insecure',
-    flag: '--insecure',
-    value: '[yes|no]',
-    section: 'server',
-    name: 'insecure',
+  insecure: {
+    flags: '--insecure [yes|no]',
+    setting: ['server', 'insecure'],
     about: 'no warning where clients or nodes of other machines connect without TLS',
   },
-  {
-    option: 'authToken',
-    flag: '--auth-token',
-    value: '<words>',
-    section: 'auth',
-    name: 'token',
+  authToken: {
+    flags: '--auth-token <words>',
+    setting: ['auth', 'token'],
     about:
       'tokens in the words of etcd: simple (default), or jwt,pub-key=F,priv-key=F,sign-method=ES256,ttl=5m',
   },
-  {
-    option: 'peerCertFile',
-    flag: '--peer-cert-file',
-    value: '<file>',
-    section: 'peerTls',
-    name: 'certFile',
+  peerCertFile: {
+    flags: '--peer-cert-file <file>',
+    setting: ['peerTls', 'certFile'],
     about: 'certificate that this node shows to other nodes, which turns on TLS between them',
   },
-  {
-    option: 'peerKeyFile',
-    flag: '--peer-key-file',
-    value: '<file>',
-    section: 'peerTls',
-    name: 'keyFile',
+  peerKeyFile: {
+    flags: '--peer-key-file <file>',
+    setting: ['peerTls', 'keyFile'],
     about: 'its private key',
   },
-  {
-    option: 'peerTrustedCaFile',
-    flag: '--peer-trusted-ca-file',
-    value: '<file>',
-    section: 'peerTls',
-    name: 'trustedCaFile',
+  peerTrustedCaFile: {
+    flags: '--peer-trusted-ca-file <file>',
+    setting: ['peerTls', 'trustedCaFile'],
     about: "authorities that other nodes' certificates must come from",
   },
-  {
-    option: 'peerCrlFile',
-    flag: '--peer-crl-file',
-    value: '<file>',
-    section: 'peerTls',
-    name: 'crlFile',
+  peerCrlFile: {
+    flags: '--peer-crl-file <file>',
+    setting: ['peerTls', 'crlFile'],
     about: 'revoked certificates of nodes',
   },
-  {
-    option: 'peerCertAllowedCn',
-    flag: '--peer-cert-allowed-cn',
-    value: '<name>',
-    section: 'peerTls',
-    name: 'allowedCn',
+  peerCertAllowedCn: {
+    flags: '--peer-cert-allowed-cn <name>',
+    setting: ['peerTls', 'allowedCn'],
     about: 'common name that the certificates of other nodes must have',
   },
-  {
-    option: 'peerCertAllowedHostname',
-    flag: '--peer-cert-allowed-hostname',
-    value: '<host>',
-    section: 'peerTls',
-    name: 'allowedHostname',
+  peerCertAllowedHostname: {
+    flags: '--peer-cert-allowed-hostname <host>',
+    setting: ['peerTls', 'allowedHostname'],
     about: 'host that the certificates of other nodes must be for',
   },
-  {
-    option: 'durability',
-    flag: '--durability',
-    value: '<mode>',
-    section: 'storage',
-    name: 'durability',
+  durability: {
+    flags: '--durability <mode>',
+    setting: ['storage', 'durability'],
     about: 'fsync (default), os or relaxed',
   },
-  {
-    option: 'tree',
-    flag: '--tree',
-    value: '<kind>',
-    section: 'storage',
-    name: 'tree',
+  tree: {
+    flags: '--tree <kind>',
+    setting: ['storage', 'tree'],
     about: 'tables (default) or rocksdb',
   },
-  {
-    option: 'logLevel',
-    flag: '--log-level',
-    value: '<level>',
-    section: 'node',
-    name: 'logLevel',
+  logLevel: {
+    flags: '--log-level <level>',
+    setting: ['node', 'logLevel'],
     about: 'silent, fatal, error, warn, info, debug or trace',
   },
-  {
-    option: 'logFormat',
-    flag: '--log-format',
-    value: '<form>',
-    section: 'log',
-    name: 'format',
+  logFormat: {
+    flags: '--log-format <form>',
+    setting: ['log', 'format'],
     about: 'text or json (default: text on a terminal, json elsewhere)',
   },
-  {
-    option: 'auditDir',
-    flag: '--audit-dir',
-    value: '<directory>',
-    section: 'audit',
-    name: 'directory',
+  auditDir: {
+    flags: '--audit-dir <directory>',
+    setting: ['audit', 'directory'],
     about: 'record who does what in files there (docs/audit.md)',
   },
-  {
-    option: 'probeListen',
-    flag: '--probe-listen',
-    value: '<host:port>',
-    section: 'probes',
-    name: 'listen',
+  probeListen: {
+    flags: '--probe-listen <host:port>',
+    setting: ['probes', 'listen'],
     about: 'one more port, without TLS and users, for /livez, /readyz, /startupz and /metrics',
   },
-  {
-    option: 'listenMetricsUrls',
-    flag: '--listen-metrics-urls',
-    value: '<url>',
-    section: 'probes',
-    name: 'listen',
+  listenMetricsUrls: {
+    flags: '--listen-metrics-urls <url>',
+    setting: ['probes', 'listen'],
     about: 'the same as etcd writes it: http://HOST:PORT',
   },
-];
+} as const satisfies Record<string, SettingOption>;
+
+type OptionName = keyof typeof OPTIONS;
+
+export type SettingOptions = ConfigFlag & {
+  readonly [Name in OptionName]?: (typeof OPTIONS)[Name]['flags'] extends `${string}]`
+    ? string | boolean
+    : string;
+};
 
 export function withSettingOptions(command: Command): Command {
   const about =
     'settings as JSON or YAML; variables KVORUM_... come before it, options given here before both';
   command.addOption(new Option('--config <file>', about).env(CONFIG_VARIABLE));
-  for (const { flag, value, about } of OPTIONS) command.option(`${flag} ${value}`, about);
+  for (const { flags, about } of Object.values(OPTIONS)) command.option(flags, about);
   command.option(
     '--peer-client-cert-auth [bool]',
     'has no effect, is here for those who come from etcd: over TLS nodes always check the certificates of other nodes',
@@ -300,15 +198,17 @@ export async function readSettings(
 
 function optionSettings(options: SettingOptions): SettingsSource {
   const settings: Record<string, Record<string, unknown>> = {};
-  for (const { option, section, name } of OPTIONS) {
-    const value = options[option];
-    if (value === undefined) continue;
+  const given = (Object.keys(OPTIONS) as OptionName[]).filter((option) => options[option] !== undefined);
+  for (const option of given) {
+    const [section, name] = OPTIONS[option].setting;
     settings[section] ??= {};
-    settings[section][name] = value;
+    settings[section][name] = options[option];
   }
   const locationOf = ([section, name]: readonly string[]): string =>
-    OPTIONS.find((one) => one.section === section && one.name === name && options[one.option] !== undefined)
-      ?.flag ?? 'options';
+    given
+      .map((option) => OPTIONS[option])
+      .find(({ setting }) => setting[0] === section && setting[1] === name)
+      ?.flags.split(' ')[0] ?? 'options';
   return { settings, locationOf };
 }
 
