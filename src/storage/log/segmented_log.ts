@@ -23,7 +23,6 @@ import {
 import type { Disk } from '../disk/disk.ts';
 import { openLog } from './open_log.ts';
 import { corruptLogError } from './recovery/recovery.ts';
-import type { EntryPositions, TermRuns } from './segments/entry_index.ts';
 import {
   KIND_CUT,
   RECORD_HEADER_BYTES,
@@ -32,7 +31,7 @@ import {
   recordIsValid,
   writeU64,
 } from './segments/format.ts';
-import type { Segment } from './segments/segment.ts';
+import type { EntryPositions, Segment, TermRuns } from './segments/segment.ts';
 import { asOpenError } from './segments/segment.ts';
 import type { LogStart, WriterState } from './writer/log_writer.ts';
 import { LogWriter } from './writer/log_writer.ts';

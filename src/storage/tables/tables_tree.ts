@@ -162,7 +162,7 @@ export class TablesTree implements Tree {
 
   /** True if recent reads were fast. */
   get synchronous(): boolean {
-    return this.#store.set.warm;
+    return this.#store.set.budget.warm;
   }
 
   get pressure(): number {

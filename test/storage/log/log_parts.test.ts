@@ -7,7 +7,6 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { EntryCache } from '../../../src/storage/log/segmented_log.ts';
-import { EntryPositions, TermRuns } from '../../../src/storage/log/segments/entry_index.ts';
 import {
   decodeHeader,
   encodeHeader,
@@ -22,6 +21,7 @@ import {
   segmentName,
   writeU64,
 } from '../../../src/storage/log/segments/format.ts';
+import { EntryPositions, TermRuns } from '../../../src/storage/log/segments/segment.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog } from './log_fixture.ts';
 

@@ -255,7 +255,7 @@ test('reads that wait for the disk give the same answers, whatever is asked and 
     await openAll(set, built);
     disk.readMs = 10;
     set.getNow(built.keys[0]!, 3000);
-    assert.is(set.warm, false);
+    assert.is(set.budget.warm, false);
     const asked: Promise<void>[] = [];
     let waited = 0;
     for (let i = 0; i < 1200; i++) {

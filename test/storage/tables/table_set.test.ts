@@ -54,9 +54,9 @@ async function coldSet(disk: MemoryDisk, tables: TableInfo[], levels: number[][]
   for (const info of tables) await set.openTable(info);
   set.publish(levels);
   slow.readMs = 20;
-  assert.is(set.warm, true);
+  assert.is(set.budget.warm, true);
   assert.ok(set.getNow(tables[0]!.largestKey, 1e9));
-  assert.is(set.warm, false);
+  assert.is(set.budget.warm, false);
   slow.held = true;
   return { set, slow, ports };
 }
@@ -249,7 +249,7 @@ test('reads go through the thread pool while the disk is slow, and come back', a
   assert.instance(set.get(Buffer.from(keyName(100)), 1e9), Promise);
   slow.readMs = 0;
   ports.nowMs += 1000;
-  assert.is(set.warm, true);
+  assert.is(set.budget.warm, true);
   const record = set.get(Buffer.from(keyName(100)), 1e9);
   assert.not.instance(record, Promise);
   // A cached block is always read synchronously.

@@ -21,7 +21,6 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { HardState } from '../../../raft/types.ts';
 import type { Disk, DiskFile } from '../../disk/disk.ts';
 import type { DurablePosition } from '../segments/durable_mark.ts';
-import { EntryPositions, TermRuns } from '../segments/entry_index.ts';
 import {
   decodeHeader,
   HEADER_BYTES,
@@ -37,7 +36,7 @@ import {
   type SegmentName,
 } from '../segments/format.ts';
 import { RecordReader } from '../segments/record_reader.ts';
-import { Segment } from '../segments/segment.ts';
+import { EntryPositions, Segment, TermRuns } from '../segments/segment.ts';
 
 const COPY_BYTES = 1024 * 1024;
 

@@ -12,7 +12,6 @@ import type { MaybePromise } from '../../../foundation/record.ts';
 import type { Entry, HardState } from '../../../raft/types.ts';
 import { type Disk, DiskError, type DiskFile } from '../../disk/disk.ts';
 import type { DurableMark } from '../segments/durable_mark.ts';
-import type { EntryPositions } from '../segments/entry_index.ts';
 import {
   encodeHeader,
   HEADER_BYTES,
@@ -23,6 +22,7 @@ import {
   recordBytes,
   writeU64,
 } from '../segments/format.ts';
+import type { EntryPositions } from '../segments/segment.ts';
 import { isNoSpace, type Segment, storageFailed } from '../segments/segment.ts';
 import { GroupCommit, IdleSeal, type SealableLog } from './group_commit.ts';
 import { type Durability, ObsoleteSegments, SegmentSpace } from './segment_space.ts';

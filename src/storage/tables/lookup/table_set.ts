@@ -64,11 +64,12 @@ export class TableSet {
   onClosed: (fileNumber: number) => void = () => {};
   /** Shared with reader threads. */
   readonly memory: TableMemory;
+  /** While it is warm, a cache miss is read synchronously. */
+  readonly budget: ReadBudget;
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #scratch: LookupScratch;
   readonly #cache: BlockCache;
-  readonly #budget: ReadBudget;
   readonly #source: BlockSource;
   readonly #tables = new Map<number, OpenTable>();
   readonly #byAddress = new Map<number, OpenTable>();
@@ -87,8 +88,8 @@ export class TableSet {
     const { scratch } = this.memory.addReader();
     this.#scratch = new LookupScratch(this.memory, scratch);
     this.#cache = new BlockCache(this.memory, options.cacheBytes, options.cacheMayGrow);
-    this.#budget = new ReadBudget(options.ports.clock);
-    this.#source = new BlockSource(this.memory, scratch, this.#cache, this.#budget);
+    this.budget = new ReadBudget(options.ports.clock);
+    this.#source = new BlockSource(this.memory, scratch, this.#cache, this.budget);
     this.#current = new TableVersion(this.memory, []);
     this.memory.publish(this.#current.address);
   }
@@ -197,7 +198,7 @@ export class TableSet {
 
   /** Caches a block that a reader thread missed. Does nothing if `entry` is invalid or reads are slow. */
   prefetchBlock(entry: number): void {
-    const table = this.#closed || !this.#budget.warm ? undefined : this.#tableOf(entry);
+    const table = this.#closed || !this.budget.warm ? undefined : this.#tableOf(entry);
     if (table === undefined || this.#cache.frameOf(entry) !== 0) return;
     this.#cache.growIfFull();
     try {
@@ -219,11 +220,6 @@ export class TableSet {
         return at % ENTRY_BYTES === 0 ? table : undefined;
     }
     return undefined;
-  }
-
-  /** True if recent reads were fast, so a cache miss is read synchronously. */
-  get warm(): boolean {
-    return this.#budget.warm;
   }
 
   /** Keeps the current version's files open until the pin is released. */
@@ -343,7 +339,7 @@ export class TableSet {
     this.#cache.growIfFull();
     let status: number = NEED_BLOCK;
     while (status === NEED_BLOCK) {
-      if (!this.#budget.warm) return this.#continueAsync(new Uint8Array(key));
+      if (!this.budget.warm) return this.#continueAsync(new Uint8Array(key));
       status = this.#readBlock();
     }
     return this.#finishLookup(status, key);

@@ -239,7 +239,7 @@ export class RunPins {
   }
 
   get warm(): boolean {
-    return this.#tables.warm;
+    return this.#tables.budget.warm;
   }
 
   /**
