@@ -27,11 +27,6 @@ test('every command with an id, and ids of every length', () => {
       encoded(id),
     );
     assert.not(encoded(id).some(hasEmptyWriteId));
-    const earlier = encoded({ session: 300, sequence: 70_000, acknowledgedBelow: 1 });
-    assert.equal(
-      earlier.map((bytes) => withWriteId(bytes, id)),
-      encoded(id),
-    );
   }
   assert.not(hasEmptyWriteId(encodeCommand({ type: 'compact', revision: 0 })));
 });

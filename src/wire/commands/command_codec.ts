@@ -461,17 +461,16 @@ export function hasEmptyWriteId(command: Uint8Array): boolean {
   return KINDS_WITH_ID.includes(command[1]) && command[ID_AT] === 0;
 }
 
-/** Returns a copy with another id. REQUIRES: the command can carry an id, and the new one has a session. */
+/** Returns a copy with an id. REQUIRES: `hasEmptyWriteId(command)`, and the id has a session. */
 export function withWriteId(
   command: Uint8Array,
   { session, sequence, acknowledgedBelow }: WriteId,
 ): Uint8Array {
   const outstanding = sequence - acknowledgedBelow;
-  const reader = new ByteReader(command, ID_AT);
-  readWriteId(reader);
-  const bodyAt = ID_AT + varintBytes(session) + varintBytes(sequence) + varintBytes(outstanding);
-  const bytes = slab.allocate(bodyAt + reader.remaining);
-  bytes.set(reader.rest(), bodyAt);
+  // The empty id takes one byte. The header is copied along, which saves a view, and then overwritten.
+  const growth = varintBytes(session) + varintBytes(sequence) + varintBytes(outstanding) - 1;
+  const bytes = slab.allocate(command.length + growth);
+  bytes.set(command, growth);
   for (let i = 0; i < ID_AT; i++) bytes[i] = command[i]!;
   putVarint(bytes, putVarint(bytes, putVarint(bytes, ID_AT, session), sequence), outstanding);
   return bytes;
