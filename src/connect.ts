@@ -20,23 +20,41 @@ type TextKeys = { readonly keys: 'utf8' };
 type AnyStore<V> = Store<Value, Uint8Array, Uint8Array | string> | Store<V, V, Uint8Array | string>;
 
 const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>('connect', {
-  ...{ endpoints: ANY, nats: ANY, tls: ANY, timeoutMs: TIMEOUT, name: ANY },
-  ...{ user: ANY, password: ANY, token: ANY, codec: CODEC, keys: ANY, tracer: ANY, strict: FLAG },
+  endpoints: ANY,
+  nats: ANY,
+  tls: ANY,
+  timeoutMs: TIMEOUT,
+  name: ANY,
+  user: ANY,
+  password: ANY,
+  token: ANY,
+  codec: CODEC,
+  keys: ANY,
+  tracer: ANY,
+  strict: FLAG,
 });
 const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>('connect({ nats })', {
-  ...{
-    servers: ANY,
-    cluster: ANY,
-    user: ANY,
-    password: ANY,
-    token: ANY,
-    nkeyFile: ANY,
-    credentialsFile: ANY,
-  },
-  ...{ passwordFile: ANY, tokenFile: ANY, tlsCaFile: ANY, tlsCertFile: ANY, tlsKeyFile: ANY },
+  servers: ANY,
+  cluster: ANY,
+  user: ANY,
+  password: ANY,
+  token: ANY,
+  nkeyFile: ANY,
+  credentialsFile: ANY,
+  passwordFile: ANY,
+  tokenFile: ANY,
+  tlsCaFile: ANY,
+  tlsCertFile: ANY,
+  tlsKeyFile: ANY,
 });
 const TLS_OPTIONS = new KnownOptions<TlsOptions>('connect({ tls })', {
-  ...{ ca: ANY, cert: ANY, key: ANY, caFile: ANY, certFile: ANY, keyFile: ANY, serverName: ANY },
+  ca: ANY,
+  cert: ANY,
+  key: ANY,
+  caFile: ANY,
+  certFile: ANY,
+  keyFile: ANY,
+  serverName: ANY,
 });
 
 /**

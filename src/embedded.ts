@@ -61,8 +61,15 @@ type AnyOptions = OpenOptions & { readonly codec?: Codec<unknown> | undefined };
 type AnyStore = EmbeddedStore<unknown, unknown, unknown>;
 
 const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
-  ...{ path: ANY, memory: FLAG, config: ANY, readers: ANY, logger: ANY },
-  ...{ keys: ANY, codec: CODEC, tracer: ANY, strict: FLAG },
+  path: ANY,
+  memory: FLAG,
+  config: ANY,
+  readers: ANY,
+  logger: ANY,
+  keys: ANY,
+  codec: CODEC,
+  tracer: ANY,
+  strict: FLAG,
 });
 const GET_MANY_OPTIONS = callOptions('getMany');
 

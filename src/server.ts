@@ -39,7 +39,7 @@ import { processMemory } from './storage/process_memory.ts';
 import { maxCommandItems } from './wire/bytes/request_size.ts';
 import type { MemberAddRequest } from './wire/messages/messages.ts';
 import { type AuditTrail, openAuditTrail } from './wiring/server/audit_trail.ts';
-import { callObservers } from './wiring/server/call_observers.ts';
+import { SlowCalls, TraceCalls } from './wiring/server/call_observers.ts';
 import { openDoors } from './wiring/server/doors.ts';
 import {
   checkFounders,
@@ -102,8 +102,17 @@ export interface ServerOptions {
 type CheckedOptions = ServerOptions & { readonly logger: Logger };
 
 const SERVER_OPTIONS = new KnownOptions<ServerOptions>('startServer', {
-  ...{ path: ANY, config: ANY, logger: ANY, founders: ANY, join: ANY, joinAs: ANY, learner: FLAG },
-  ...{ etcdListenIfFree: ANY, middleware: ANY, tracer: ANY, strict: FLAG },
+  path: ANY,
+  config: ANY,
+  logger: ANY,
+  founders: ANY,
+  join: ANY,
+  joinAs: ANY,
+  learner: FLAG,
+  etcdListenIfFree: ANY,
+  middleware: ANY,
+  tracer: ANY,
+  strict: FLAG,
 });
 const FOUNDERS = new KnownOptions<Founders>('founders', { id: ANY, members: ANY });
 const FOUNDER = new KnownOptions('a founder', ['id', 'peerAddress', 'clientAddress']);
@@ -229,7 +238,7 @@ async function startNodeAndDoors(
     resolve: resolveHost,
   });
   await ownAddresses.start();
-  const metrics = serverMetrics({ node, guards, ports, logger: options.logger });
+  const metrics = serverMetrics(node, guards, ports, options.logger);
   const rates = new QuotaRateLimiter(
     () => node.service.quotas.inForce(),
     ports.clock,
@@ -243,7 +252,13 @@ async function startNodeAndDoors(
   };
   const { logger, tracer } = options;
   const { clock } = ports;
-  const observers = callObservers({ config, logger, clock, service: node.service, tracer });
+  const observers: Middleware[] = [];
+  const { slowCallMs } = config.log;
+  if (slowCallMs > 0)
+    observers.push(
+      new SlowCalls(slowCallMs, new BoundedWarnings(logger, clock), () => node.service.summary()),
+    );
+  if (tracer !== undefined) observers.push(new TraceCalls(tracer, node.service.summary().nodeId));
   const audit = await openAuditTrail(config.audit, { ports, logger, bus, ...node.identity }).catch(stopNode);
   onReplaced = audit.recordReplacement;
   guards.tls.onRefused(audit.recordRefusedCertificate);

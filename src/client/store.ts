@@ -14,7 +14,6 @@ import type { GetRequest, GetResponse, ReadOptions } from '../wire/messages/mess
 import { AuthAdmin } from './auth_admin.ts';
 import { checkedCodec } from './codecs.ts';
 import { Counters } from './increment.ts';
-import type { ContenderDeps } from './locks/locks.ts';
 import { acquireLock, QueueElection } from './locks/locks.ts';
 import { MaintenanceAdmin } from './maintenance_admin.ts';
 import { withSignalAndTimeout } from './requests/call_options.ts';
@@ -30,7 +29,6 @@ import {
   keyOnlyEntryOf,
   putOperation,
   touchOperation,
-  unexpectedResult,
 } from './requests/operations.ts';
 import { AUTH_CALLS, LEASE_CALLS, MAINTENANCE_CALLS, OPTIONS } from './requests/option_names.ts';
 import { entriesOf, hasFilters, rangeRequest, readArguments, readOptionsOf } from './requests/ranges.ts';
@@ -85,11 +83,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   constructor(core: StoreCore, form: EntryCodec<In, Out, K>) {
     this.core = core;
     this.form = form;
-    this.toPutResult = (result) => {
-      if (result.type !== 'put') throw unexpectedResult(result);
-      core.observeRevision(result.revision);
-      return { revision: result.revision };
-    };
+    this.toPutResult = (result) => ({ revision: core.accept('put', result).revision });
     this.valueOf = (response) => {
       core.observeRevision(response.revision);
       return response.record === undefined
@@ -177,9 +171,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     const options = this.checked(OPTIONS.delete, input, extra);
     const stored = storedKeyOf(key, this.core.limits.maxKeyBytes);
     const operation: Operation = { type: 'delete', key: stored, end: undefined, prevKv: false };
-    const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
-    if (result.type !== 'delete') throw unexpectedResult(result);
-    this.core.observeRevision(result.revision);
+    const written = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
+    const result = this.core.accept('delete', written);
     return { revision: result.revision, deleted: result.deleted > 0 };
   }
 
@@ -197,9 +190,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   async touch(key: Key, input: { readonly ttlMs: number } & CallOptions, extra?: unknown): Promise<boolean> {
     const options = this.checked(OPTIONS.touch, input, extra);
     const operation = touchOperation(key, options.ttlMs, this.core.limits);
-    const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
-    if (result.type !== 'touch') throw unexpectedResult(result);
-    this.core.observeRevision(result.revision);
+    const written = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
+    const result = this.core.accept('touch', written);
     return result.found;
   }
 
@@ -214,9 +206,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       { type: 'txn', id: NO_WRITE_ID, compares: NONE, success, failure: NONE },
       options,
     );
-    const result = written instanceof Promise ? await written : written;
-    if (result.type !== 'txn') throw unexpectedResult(result);
-    this.core.observeRevision(result.revision);
+    const result = this.core.accept('txn', written instanceof Promise ? await written : written);
     return { revision: result.revision };
   }
 
@@ -224,9 +214,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     const { core, form } = this;
     const options = this.checked(OPTIONS.txn, input, extra);
     const body = txnBody(request, form, core.limits);
-    const result = await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options);
-    if (result.type !== 'txn') throw unexpectedResult(result);
-    core.observeRevision(result.revision);
+    const result = core.accept('txn', await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options));
     return txnResponse(request, result, form);
   }
 
@@ -295,12 +283,12 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   }
 
   lock(name: Key, options?: ContendOptions, extra?: unknown): Promise<Lock> {
-    return acquireLock(this.contenderDeps(), this.core.limits, name, options, extra);
+    return acquireLock(this.core, name, options, extra);
   }
 
   election(name: Key, options = NO_OPTIONS, extra?: unknown): Election<In, Out> {
     OPTIONS.election.check(options, this.core.limits.strict, extra);
-    return new QueueElection(this.contenderDeps(), this.core.limits, name, this.form);
+    return new QueueElection(this.core, name, this.form);
   }
 
   get auth(): StoreAuth {
@@ -367,10 +355,6 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return known.check(options, this.core.limits.strict, extra);
   }
 
-  private contenderDeps(): ContenderDeps {
-    return { source: this.core, leases: new LeaseClient(this.core) };
-  }
-
   private getRequest(key: Key, options: ReadCallOptions): GetRequest {
     const { core } = this;
     const stored = storedKeyOf(key, core.limits.maxKeyBytes);
@@ -391,7 +375,7 @@ function previousEntry<Out, K>(
  * It is a class because V8 may decide, after a burst of calls in flight, to allocate all later objects of a
  * literal in the old generation. Their garbage then causes several full collections a second.
  */
-export class KeyRequest implements GetRequest {
+class KeyRequest implements GetRequest {
   readonly key: Uint8Array;
   readonly level: ReadOptions['level'];
   readonly minRevision: number;

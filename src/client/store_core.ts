@@ -17,7 +17,7 @@ import {
 } from '../wire/commands/command_codec.ts';
 import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_range.ts';
-import type { StoreLimits } from './requests/operations.ts';
+import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { Channel } from './types/channel.ts';
 import type { CallOptions } from './types/store_types.ts';
@@ -74,6 +74,19 @@ export class StoreCore {
 
   observeRevision(revision: number): void {
     if (revision > this.seenRevision) this.seenRevision = revision;
+  }
+
+  /**
+   * Returns the result of a write, and notes its revision.
+   * @throws KvError if the write was rejected, or the result is of another type
+   */
+  accept<Type extends CommandResult['type']>(
+    type: Type,
+    result: CommandResult,
+  ): CommandResult & { type: Type } {
+    if (result.type !== type) throw unexpectedResult(result);
+    this.observeRevision(result.revision);
+    return result as CommandResult & { type: Type };
   }
 
   write(command: Command, options: CallOptions): MaybePromise<CommandResult> {

@@ -1,35 +1,24 @@
 /** The public lease API, shared by the embedded store and the cluster client. */
 
 import { KvError } from '../foundation/errors.ts';
-import type { Ports } from '../foundation/ports.ts';
-import type { MaybePromise } from '../foundation/record.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { checkLeaseId } from '../wire/commands/lease_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';
 import { checkedLease, checkTtl, unexpectedResult } from './requests/operations.ts';
-import type { CallByName, Channel } from './types/channel.ts';
+import type { StoreCore } from './store_core.ts';
+import type { CallByName } from './types/channel.ts';
 import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './types/lease_types.ts';
 import type { CallOptions } from './types/store_types.ts';
 
 const NO_OPTIONS: CallOptions = {};
 
-/** The store internals that the lease client uses. */
-export interface LeaseSource {
-  readonly channel: Channel;
-  readonly ports: Ports;
-  readonly closeController: AbortController;
-  checkOpen(): void;
-  observeRevision(revision: number): void;
-  write(command: Command, options: CallOptions): MaybePromise<CommandResult>;
-}
-
 export class LeaseClient implements StoreLeases {
-  readonly #source: LeaseSource;
+  readonly #core: StoreCore;
 
-  constructor(source: LeaseSource) {
-    this.#source = source;
+  constructor(core: StoreCore) {
+    this.#core = core;
   }
 
   async grant(options: GrantOptions): Promise<Lease> {
@@ -43,7 +32,7 @@ export class LeaseClient implements StoreLeases {
 
   /** Grants a lease and immediately starts keeping it alive. */
   async grantAndKeepAlive(options: GrantOptions): Promise<KeptLease> {
-    const sentAtMs = this.#source.ports.clock.monotonicMs();
+    const sentAtMs = this.#core.ports.clock.monotonicMs();
     return this.#keeper(await this.grant(options), sentAtMs);
   }
 
@@ -55,7 +44,7 @@ export class LeaseClient implements StoreLeases {
 
   async keepAlive(id: bigint, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
     checkLeaseId(id);
-    const sentAtMs = this.#source.ports.clock.monotonicMs();
+    const sentAtMs = this.#core.ports.clock.monotonicMs();
     const { ttlMs } = await this.#call('leases.keepAlive', [id], options);
     if (ttlMs === 0) throw new KvError('LEASE_NOT_FOUND', `there is no lease ${id}`);
     return this.#keeper({ id, ttlMs }, sentAtMs);
@@ -67,34 +56,34 @@ export class LeaseClient implements StoreLeases {
   ): Promise<LeaseTimes | undefined> {
     checkLeaseId(id);
     const found = await this.#call('leases.timeToLive', [id, options.keys ?? false], options);
-    this.#source.observeRevision(found.revision);
+    this.#core.observeRevision(found.revision);
     const { ttlMs, remainingMs, keys } = found;
     return remainingMs < 0 ? undefined : { id, ttlMs, remainingMs, keys: keys.map(userKey) };
   }
 
   async list(options: CallOptions = NO_OPTIONS): Promise<bigint[]> {
     const { revision, leases } = await this.#call('leases.list', [], options);
-    this.#source.observeRevision(revision);
+    this.#core.observeRevision(revision);
     return [...leases];
   }
 
   async #run(command: Command, options: CallOptions): Promise<CommandResult> {
-    this.#source.checkOpen();
-    const result = await this.#source.write(command, options);
-    this.#source.observeRevision(result.revision);
+    this.#core.checkOpen();
+    const result = await this.#core.write(command, options);
+    this.#core.observeRevision(result.revision);
     return result;
   }
 
   get #call(): CallByName {
-    this.#source.checkOpen();
-    const { call } = this.#source.channel;
+    this.#core.checkOpen();
+    const { call } = this.#core.channel;
     if (call !== undefined) return call;
     const message = 'leases are not for threads that read: ask in the thread that opened the store';
     throw new KvError('UNSUPPORTED', message);
   }
 
   #keeper({ id, ttlMs }: Lease, sentAtMs: number): LeaseKeeper {
-    const { ports, closeController } = this.#source;
+    const { ports, closeController } = this.#core;
     const call = this.#call;
     return new LeaseKeeper({
       renew: (options) => call('leases.keepAlive', [id], options),

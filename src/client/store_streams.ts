@@ -12,44 +12,34 @@ import { keyAfter, type MaybePromise, type StoredRecord } from '../foundation/re
 import type { KvEvent } from '../kv/model/command.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
 import { keysOf } from './requests/key_range.ts';
-import { checkRevision, type StoreLimits } from './requests/operations.ts';
+import { checkRevision } from './requests/operations.ts';
 import { readOptionsOf, type ScanPlan, scanPlan } from './requests/ranges.ts';
-import type { Channel } from './types/channel.ts';
+import type { StoreCore } from './store_core.ts';
 import type { ScanOptions, WatchOptions } from './types/store_types.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
 
-/** The store internals that scans and watches use. */
-export interface StreamSource {
-  readonly channel: Channel;
-  readonly limits: StoreLimits;
-  readonly seenRevision: number;
-  readonly closeController: AbortController;
-  checkOpen(): void;
-  observeRevision(revision: number): void;
-}
-
 export function scanEntries<T>(
-  source: StreamSource,
+  core: StoreCore,
   options: ScanOptions,
   convert: (record: StoredRecord) => T,
 ): AsyncGenerator<T, void, undefined> {
   // Copy the keys now: the caller may reuse their buffers before it iterates.
-  const plan = scanPlan(options, source.limits.maxKeyBytes);
-  return new PageItems(scanPages(source, plan, options), (record) => {
-    source.checkOpen();
+  const plan = scanPlan(options, core.limits.maxKeyBytes);
+  return new PageItems(scanPages(core, plan, options), (record) => {
+    core.checkOpen();
     return convert(record);
   });
 }
 
 async function* scanPages(
-  source: StreamSource,
+  core: StoreCore,
   plan: ScanPlan,
   options: ScanOptions,
 ): AsyncGenerator<readonly StoredRecord[], void, undefined> {
-  source.checkOpen();
-  const read = readOptionsOf(options, source.seenRevision);
+  core.checkOpen();
+  const read = readOptionsOf(options, core.seenRevision);
   if (plan.range === undefined) return;
   let remaining = plan.limit;
   const pageLimit = (): number => Math.min(plan.recordsToRead(remaining), PAGE_RECORDS);
@@ -61,17 +51,17 @@ async function* scanPages(
     limit: pageLimit(),
     maxBytes: PAGE_BYTES,
   };
-  let nextPage: MaybePromise<ScanPageResponse> | undefined = source.channel.scan(request, options);
+  let nextPage: MaybePromise<ScanPageResponse> | undefined = core.channel.scan(request, options);
   while (nextPage !== undefined) {
     const page: ScanPageResponse = await nextPage;
-    source.observeRevision(page.revision);
+    core.observeRevision(page.revision);
     const records = plan.select(page.records, remaining);
     remaining -= records.length;
     nextPage = undefined;
     const last = page.records.at(-1);
     if (page.more && remaining > 0 && last !== undefined) {
       request = { ...nextPageRequest(request, page, last.key), limit: pageLimit() };
-      nextPage = source.channel.scan(request, options);
+      nextPage = core.channel.scan(request, options);
       // Prevent an unhandled rejection if the consumer stops early. Otherwise the error is thrown when the
       // page is awaited.
       if (nextPage instanceof Promise) nextPage.catch(() => {});
@@ -95,31 +85,28 @@ function nextPageRequest(
 }
 
 /** Returns a signal that aborts with the caller's, or when the store closes. */
-export function streamSignal(
-  source: Pick<StreamSource, 'closeController'>,
-  signal?: AbortSignal,
-): AbortSignal {
+export function streamSignal(core: StoreCore, signal?: AbortSignal): AbortSignal {
   // Derive a signal, because many watches listening to the store's would trigger Node's leak warning.
-  return AbortSignal.any([source.closeController.signal, ...(signal === undefined ? [] : [signal])]);
+  return AbortSignal.any([core.closeController.signal, ...(signal === undefined ? [] : [signal])]);
 }
 
 /** @throws KvError CLOSED, INVALID_ARGUMENT */
 export function watchEvents<T>(
-  source: StreamSource,
+  core: StoreCore,
   options: WatchOptions,
   convert: (event: KvEvent) => T,
 ): AsyncGenerator<T, void, undefined> {
-  source.checkOpen();
-  const watched = keysOf(options, source.limits.maxKeyBytes);
+  core.checkOpen();
+  const watched = keysOf(options, core.limits.maxKeyBytes);
   if (watched === undefined) throw new KvError('INVALID_ARGUMENT', 'the watched range holds no key');
   const { key: start, end = keyAfter(start) } = watched;
   const request = { start, end, prevKv: options.prevKv ?? false };
   const given = checkRevision(options.fromRevision, 'fromRevision');
-  const signal = streamSignal(source, options.signal);
+  const signal = streamSignal(core, options.signal);
   const call = { signal, timeoutMs: options.timeoutMs };
   // Skip revisions that this store has already seen, which a lagging node would deliver as new.
-  const seen = given === 0 ? source.seenRevision : 0;
-  const atCall = given === 0 ? source.channel.startRevision?.(start, 'eventual', call) : undefined;
+  const seen = given === 0 ? core.seenRevision : 0;
+  const atCall = given === 0 ? core.channel.startRevision?.(start, 'eventual', call) : undefined;
   // Prevent an unhandled rejection if the watch is never iterated. Otherwise `next()` throws the error.
   if (atCall instanceof Promise) atCall.catch(() => {});
 
@@ -128,8 +115,8 @@ export function watchEvents<T>(
       const revision = atCall instanceof Promise ? await atCall : atCall;
       if (signal.aborted) return;
       const fromRevision = revision === undefined ? given : Math.max(revision, seen) + 1;
-      for await (const batch of source.channel.watch({ ...request, fromRevision }, call)) {
-        source.observeRevision(batch.revision);
+      for await (const batch of core.channel.watch({ ...request, fromRevision }, call)) {
+        core.observeRevision(batch.revision);
         for (const event of batch.events) {
           if (signal.aborted) return;
           if (event.record.modRevision > seen) yield convert(event);

@@ -28,11 +28,7 @@ test('a write that waited for the disk says so, once; fast ones say nothing', as
   const logger = new RecordedLogger();
   try {
     const { service } = lab.node(1).node;
-    const observer = new SlowCalls({
-      slowMs: SLOW_MS,
-      warnings: new BoundedWarnings(logger, clock),
-      summary: () => service.summary(),
-    });
+    const observer = new SlowCalls(SLOW_MS, new BoundedWarnings(logger, clock), () => service.summary());
     const observed = withMiddleware(service, clock, [observer]);
     const options = (id: string): CallOptions => ({
       caller: callerOf('rest', { remoteAddress: '10.0.0.9' }),
@@ -101,7 +97,7 @@ test('a write of another node is told by the leader; one of a door is left to th
 test('a follower names the leader, whose log has the stages', () => {
   const logger = new RecordedLogger();
   const warnings = new BoundedWarnings(logger, testPorts.clock);
-  const calls = new SlowCalls({ slowMs: 5, warnings, summary: () => ({ leader: 2, nodeId: 1 }) });
+  const calls = new SlowCalls(5, warnings, () => ({ leader: 2, nodeId: 1 }));
   const call = {
     operation: 'write',
     identity: undefined,

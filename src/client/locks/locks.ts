@@ -1,8 +1,18 @@
-/** Implements the store's `lock` and `election` on top of a queue of contenders (recipes/lock_queue.ts). */
+/**
+ * Implements the store's `lock` and `election` on top of a queue of contenders (recipes/lock_queue.ts).
+ *
+ * Invariants:
+ * - A failed attempt removes its queue entry, or leaves one that expires with a lease that is no longer
+ *   renewed.
+ * - The holder is notified of a loss before the store can grant the lock to another client, unless this
+ *   process is paused. The fencing token covers that case.
+ */
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
-import type { RecipeStore } from '../recipes/lock_queue.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
+import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import {
   AcquireAttempt,
   checkSignal,
@@ -12,16 +22,18 @@ import {
   observeLeader,
   type QueueEntry,
   queueOf,
+  type RecipeStore,
   readQueueHead,
   setEntryValue,
   waitForDeletion,
 } from '../recipes/lock_queue.ts';
-import { WaitDeadline } from '../recipes/retry_backoff.ts';
+import { backoffOrThrow, WaitDeadline } from '../recipes/retry_backoff.ts';
 import { storedKeyOf } from '../requests/key_range.ts';
 import { withDeferredError } from '../requests/known_options.ts';
 import { checkTtl, type EntryCodec, type StoreLimits, valueBytes } from '../requests/operations.ts';
 import { OPTIONS } from '../requests/option_names.ts';
-import type { LeaseClient, LeaseSource } from '../store_leases.ts';
+import type { StoreCore } from '../store_core.ts';
+import { LeaseClient } from '../store_leases.ts';
 import { streamSignal } from '../store_streams.ts';
 import type {
   ContendOptions,
@@ -33,7 +45,6 @@ import type {
   Lock,
 } from '../types/lease_types.ts';
 import type { CallOptions, Key } from '../types/store_types.ts';
-import { recipeStore } from './recipe_channel.ts';
 
 /** The length of the key suffix after the name: a slash and a signed hexadecimal lease id. */
 const ENTRY_SUFFIX_BYTES = 18;
@@ -47,36 +58,34 @@ function queueForName(name: Key, { maxKeyBytes }: StoreLimits): LockQueue {
 }
 
 export async function acquireLock(
-  deps: ContenderDeps,
-  limits: StoreLimits,
+  core: StoreCore,
   name: Key,
   input: ContendOptions = NO_OPTIONS,
   extra?: unknown,
 ): Promise<Lock> {
+  const { limits } = core;
   const options = OPTIONS.lock.check(input, limits.strict, extra);
-  const held = await contend(deps, queueForName(name, limits), NO_BYTES, options);
+  const held = await contend(core, queueForName(name, limits), NO_BYTES, options);
   const release = async (given = NO_OPTIONS, more?: unknown): Promise<void> =>
     held.releaseEntry(OPTIONS.release.check(given, limits.strict, more));
   return Object.assign(held, { release });
 }
 
 export class QueueElection<In, Out> implements Election<In, Out> {
-  readonly #deps: ContenderDeps;
-  readonly #limits: StoreLimits;
+  readonly #core: StoreCore;
   readonly #form: EntryCodec<In, Out, unknown>;
   readonly #queue: LockQueue;
 
-  constructor(deps: ContenderDeps, limits: StoreLimits, name: Key, form: EntryCodec<In, Out, unknown>) {
-    this.#deps = deps;
-    this.#limits = limits;
+  constructor(core: StoreCore, name: Key, form: EntryCodec<In, Out, unknown>) {
+    this.#core = core;
     this.#form = form;
-    this.#queue = queueForName(name, limits);
+    this.#queue = queueForName(name, core.limits);
   }
 
   async campaign(value: In, input: ContendOptions = NO_OPTIONS, extra?: unknown): Promise<Leadership<In>> {
-    const { strict } = this.#limits;
+    const { strict } = this.#core.limits;
     const options = OPTIONS.campaign.check(input, strict, extra);
-    const held = await contend(this.#deps, this.#queue, this.#encodeValue(value), options);
+    const held = await contend(this.#core, this.#queue, this.#encodeValue(value), options);
     return Object.assign(held, {
       proclaim: async (next: In, given = NO_OPTIONS, more?: unknown) =>
         this.#proclaim(held, next, OPTIONS.proclaim.check(given, strict, more)),
@@ -86,17 +95,17 @@ export class QueueElection<In, Out> implements Election<In, Out> {
   }
 
   async leader(input = NO_OPTIONS, extra?: unknown): Promise<ElectionLeader<Out> | undefined> {
-    const options = OPTIONS.leader.check(input, this.#limits.strict, extra);
-    const { record } = await readQueueHead(recipeStore(this.#deps.source, options), this.#queue);
+    const options = OPTIONS.leader.check(input, this.#core.limits.strict, extra);
+    const { record } = await readQueueHead(recipeStore(this.#core, options), this.#queue);
     return record === undefined ? undefined : this.#toLeader(record);
   }
 
   observe(options = NO_OPTIONS, extra?: unknown): AsyncIterable<ElectionLeader<Out>> {
     return withDeferredError(() => {
-      const { source } = this.#deps;
-      const signal = streamSignal(source, OPTIONS.observe.check(options, this.#limits.strict, extra).signal);
-      source.checkOpen();
-      const atCall = source.channel.startRevision?.(this.#queue.start, 'linearizable', { signal });
+      const core = this.#core;
+      const signal = streamSignal(core, OPTIONS.observe.check(options, core.limits.strict, extra).signal);
+      core.checkOpen();
+      const atCall = core.channel.startRevision?.(this.#queue.start, 'linearizable', { signal });
       // After a failure the observer starts at the latest revision, and retries or throws there.
       const start = Promise.resolve(atCall).catch(() => LATEST_REVISION);
       return this.#observe(start, signal);
@@ -107,7 +116,7 @@ export class QueueElection<In, Out> implements Election<In, Out> {
     atCall: Promise<number | undefined>,
     signal: AbortSignal,
   ): AsyncGenerator<ElectionLeader<Out>, void, undefined> {
-    const store = recipeStore(this.#deps.source, { signal });
+    const store = recipeStore(this.#core, { signal });
     for await (const record of observeLeader(store, this.#queue, signal, await atCall))
       yield this.#toLeader(record);
   }
@@ -115,7 +124,7 @@ export class QueueElection<In, Out> implements Election<In, Out> {
   async #proclaim(held: HeldEntry, value: In, options: CallOptions): Promise<void> {
     checkSignal(held.signal);
     const { done } = await setEntryValue(
-      recipeStore(this.#deps.source, options),
+      recipeStore(this.#core, options),
       held.entry,
       this.#encodeValue(value),
     );
@@ -124,7 +133,7 @@ export class QueueElection<In, Out> implements Election<In, Out> {
 
   #encodeValue(value: In): Uint8Array {
     // Copy the value: the caller may reuse its buffer while the campaign waits.
-    return new Uint8Array(valueBytes(value, this.#form, this.#limits));
+    return new Uint8Array(valueBytes(value, this.#form, this.#core.limits));
   }
 
   #toLeader(record: StoredRecord): ElectionLeader<Out> {
@@ -143,48 +152,34 @@ const DEFAULT_TTL_MS = 60_000;
 /** The timeout for cleaning up a failed attempt. Anything left expires with the lease. */
 const CLEANUP_TIMEOUT_MS = 2_000;
 
-export interface ContenderDeps {
-  readonly source: LeaseSource;
-  readonly leases: LeaseClient;
-}
-
 /**
- * Acquires and holds a lock or an election's leadership.
- *
- * Invariants:
- * - A failed attempt removes its queue entry, or leaves one that expires with a lease that is no longer
- *   renewed.
- * - The holder is notified of a loss before the store can grant the lock to another client, unless this
- *   process is paused. The fencing token covers that case.
- *
  * Joins the queue and waits until this client is first.
  * @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED, CLOSED, or any error from the underlying calls
  */
-export async function contend(
-  { source, leases }: ContenderDeps,
+async function contend(
+  core: StoreCore,
   queue: LockQueue,
   value: Uint8Array,
   options: ContendOptions,
 ): Promise<HeldEntry> {
-  source.checkOpen();
+  core.checkOpen();
   if (options.timeoutMs !== Number.POSITIVE_INFINITY) checkTtl(options.timeoutMs, 'timeoutMs');
   if (options.lease && options.lease.ttlMs !== (options.ttlMs ?? options.lease.ttlMs)) {
     const message = `ttlMs is ${options.ttlMs}, but the lease has ${options.lease.ttlMs}: remove ttlMs or lease`;
     throw new KvError('INVALID_ARGUMENT', message);
   }
-  const backoff = new WaitDeadline(source.ports, options.timeoutMs, options.signal);
+  const backoff = new WaitDeadline(core.ports, options.timeoutMs, options.signal);
   try {
     checkSignal(backoff.signal);
-    const { timeoutMs, signal: given } = options;
-    const lease =
-      options.lease ??
-      (await leases.grantAndKeepAlive({ ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, timeoutMs, signal: given }));
+    const { timeoutMs } = options;
+    const grant = { ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, timeoutMs, signal: options.signal };
+    const lease = options.lease ?? (await new LeaseClient(core).grantAndKeepAlive(grant));
     const contention = new AcquireAttempt(queue, lease.id);
-    const releaser = new EntryReleaser({ source, leases }, contention, lease, options.lease === undefined);
+    const releaser = new EntryReleaser(core, contention, lease, options.lease === undefined);
     const signal = AbortSignal.any([backoff.signal, lease.signal]);
     try {
-      const { place, revision } = await contention.acquire(recipeStore(source, { signal }), value, signal);
-      return new HeldEntry(source, releaser, place, lease, revision);
+      const { place, revision } = await contention.acquire(recipeStore(core, { signal }), value, signal);
+      return new HeldEntry(core, releaser, place, lease, revision);
     } catch (error) {
       await releaser.afterFailure();
       // An aborted call hides the cause. Throw the signal's reason instead: a timeout or a lost lease.
@@ -200,13 +195,13 @@ export async function contend(
  * Releases a queue entry by revoking its lease, or by deleting only the key if the caller supplied the lease.
  */
 class EntryReleaser {
-  readonly #deps: ContenderDeps;
+  readonly #core: StoreCore;
   readonly #contention: AcquireAttempt;
   readonly #lease: KeptLease;
   readonly #ownsLease: boolean;
 
-  constructor(deps: ContenderDeps, contention: AcquireAttempt, lease: KeptLease, ownsLease: boolean) {
-    this.#deps = deps;
+  constructor(core: StoreCore, contention: AcquireAttempt, lease: KeptLease, ownsLease: boolean) {
+    this.#core = core;
     this.#contention = contention;
     this.#lease = lease;
     this.#ownsLease = ownsLease;
@@ -214,7 +209,7 @@ class EntryReleaser {
 
   async run(entry: QueueEntry, options: CallOptions): Promise<void> {
     if (this.#ownsLease) await this.#revoke(options);
-    else await dequeue(recipeStore(this.#deps.source, options), entry);
+    else await dequeue(recipeStore(this.#core, options), entry);
   }
 
   /** Stops renewing a lease that was granted only for the lost entry. */
@@ -227,7 +222,7 @@ class EntryReleaser {
     const options = { timeoutMs: CLEANUP_TIMEOUT_MS };
     try {
       if (this.#ownsLease) await this.#revoke(options);
-      else await this.#contention.leave(recipeStore(this.#deps.source, options));
+      else await this.#contention.leave(recipeStore(this.#core, options));
     } catch (error) {
       // An owned lease is no longer renewed, so the entry expires with it.
       if (!(error instanceof KvError)) throw error;
@@ -237,7 +232,7 @@ class EntryReleaser {
   async #revoke(options: CallOptions): Promise<void> {
     this.#lease.close();
     try {
-      await this.#deps.leases.revoke(this.#lease.id, options);
+      await new LeaseClient(this.#core).revoke(this.#lease.id, options);
     } catch (error) {
       // The lease has already ended.
       if (!(error instanceof KvError && error.code === 'LEASE_NOT_FOUND')) throw error;
@@ -251,7 +246,7 @@ class HeldEntry implements Held {
   readonly lease: bigint;
   readonly held: { readonly key: Uint8Array; readonly createRevision: number };
   readonly entry: QueueEntry;
-  readonly #source: LeaseSource;
+  readonly #core: StoreCore;
   readonly #releaser: EntryReleaser;
   readonly #loss = new AbortController();
   /**
@@ -264,13 +259,13 @@ class HeldEntry implements Held {
   #releasing: Promise<void> | undefined;
 
   constructor(
-    source: LeaseSource,
+    core: StoreCore,
     releaser: EntryReleaser,
     entry: QueueEntry,
     lease: KeptLease,
     revision: number,
   ) {
-    this.#source = source;
+    this.#core = core;
     this.#releaser = releaser;
     this.entry = entry;
     this.key = Buffer.from(userKey(entry.key));
@@ -309,7 +304,7 @@ class HeldEntry implements Held {
    */
   async #watchKey(revision: number): Promise<void> {
     const { signal } = this.#holding;
-    const store: RecipeStore = recipeStore(this.#source, NO_OPTIONS);
+    const store: RecipeStore = recipeStore(this.#core, NO_OPTIONS);
     while (!signal.aborted) {
       try {
         await waitForDeletion(store, this.entry, revision + 1, signal);
@@ -332,4 +327,32 @@ class HeldEntry implements Held {
     this.#releaser.lost();
     this.#loss.abort(reason);
   }
+}
+
+/**
+ * Adapts a store's channel to the interface that the lock and election recipes use.
+ *
+ * Invariant: a wait survives transient failures, such as a lost leader or unreachable nodes, until its signal
+ * aborts.
+ *
+ * @param options Applied to every call.
+ */
+function recipeStore(core: StoreCore, options: CallOptions): RecipeStore {
+  return {
+    async txn(body: TxnBody): Promise<TxnResult> {
+      core.checkOpen();
+      return core.accept('txn', await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options));
+    },
+    async range(request: RangeRequest): Promise<RangeResponse> {
+      core.checkOpen();
+      const response = await core.channel.range(request, options);
+      core.observeRevision(response.revision);
+      return response;
+    },
+    watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchBatch> {
+      core.checkOpen();
+      return core.channel.watch(request, { signal });
+    },
+    waitBeforeRetry: (error, signal) => backoffOrThrow(error, signal, core.ports),
+  };
 }

@@ -379,14 +379,13 @@ export class AcquireAttempt {
 }
 
 /**
- * Observes the successive leaders of an election.
+ * Yields the record of an election's leader, initially and on every change, until the signal aborts.
  *
  * Invariants:
  * - Leaders are yielded in create revision order, and each leader's values in mod revision order, without
  *   duplicates.
  * - No leader or value is skipped, unless a compaction overtakes the observer or a call fails.
  *
- * Yields the leader's record, initially and on every change, until the signal aborts.
  * @param startRevision The revision of the first leader. 0 means the latest.
  * @throws KvError
  */

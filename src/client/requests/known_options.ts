@@ -216,8 +216,8 @@ export interface Synonyms {
 }
 
 /**
- * The vocabulary: words that a call must honour or refuse: those of Kvorum's calls and results, and those of
- * other stores. Letter case, `_` and `-` do not matter.
+ * A call must honour or refuse each word of this vocabulary: those of Kvorum's calls and results, and those
+ * of other stores. Letter case, `_` and `-` do not matter.
  *
  * Add each new option or result field here. test/client/options/ reads the public types and finds what is
  * missing.

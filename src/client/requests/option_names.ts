@@ -43,15 +43,25 @@ const SIGNAL = objectWith('an AbortSignal', 'aborted');
 const CALL: Rules<CallOptions> = { signal: SIGNAL, timeoutMs: TIMEOUT };
 const READ: Rules<ReadCallOptions> = {
   ...CALL,
-  ...{ level: oneOf('linearizable', 'sequential', 'eventual'), revision: ANY, atTimeMs: ANY },
+  level: oneOf('linearizable', 'sequential', 'eventual'),
+  revision: ANY,
+  atTimeMs: ANY,
 };
 export const SELECTION: Rules<KeySelection> = {
-  ...{ key: ANY, prefix: ANY, start: ANY, end: ANY },
-  ...{ gte: ANY, gt: ANY, lt: ANY, lte: ANY },
+  key: ANY,
+  prefix: ANY,
+  start: ANY,
+  end: ANY,
+  gte: ANY,
+  gt: ANY,
+  lt: ANY,
+  lte: ANY,
 };
 const FILTERS: Rules<RevisionFilters> = {
-  ...{ minModRevision: ANY, maxModRevision: ANY },
-  ...{ minCreateRevision: ANY, maxCreateRevision: ANY },
+  minModRevision: ANY,
+  maxModRevision: ANY,
+  minCreateRevision: ANY,
+  maxCreateRevision: ANY,
 };
 const ORDER = { reverse: FLAG, sortOrder: ANY, sortTarget: ANY, keysOnly: FLAG };
 export const SCAN_VIEW: Rules<ScanView & Pick<RangeView, 'sortTarget'>> = {
@@ -83,8 +93,11 @@ export const OPTIONS = {
   range: new KnownOptions<RangeOptions>('range', { ...SELECTION, ...VIEW, ...READ }),
   // The order and the form of the entries cannot change their number, so options of `range` may be reused.
   count: new KnownOptions<CountOptions & Omit<RangeView, 'limit'>>('count', {
-    ...{ ...SELECTION, ...FILTERS, ...READ },
-    ...{ ...ORDER, ...TOTALS },
+    ...SELECTION,
+    ...FILTERS,
+    ...READ,
+    ...ORDER,
+    ...TOTALS,
   }),
   watch: new KnownOptions<WatchOptions>('watch', { ...SELECTION, fromRevision: ANY, prevKv: FLAG, ...CALL }),
   snapshot: callOptions('snapshot'),
@@ -116,8 +129,17 @@ const PUT = { ...KEYED, value: ANY, ttlMs: ANY, lease: ANY };
 
 export const TXN_REQUEST = new KnownOptions('txn', TXN);
 export const COMPARE = new KnownOptions<Merged<TxnCompare>>('a comparison', {
-  ...{ key: ANY, end: ANY, prefix: ANY, op: ANY, is: ANY },
-  ...{ value: ANY, version: ANY, modRevision: ANY, createRevision: ANY, lease: ANY, exists: ANY },
+  key: ANY,
+  end: ANY,
+  prefix: ANY,
+  op: ANY,
+  is: ANY,
+  value: ANY,
+  version: ANY,
+  modRevision: ANY,
+  createRevision: ANY,
+  lease: ANY,
+  exists: ANY,
 });
 export const TXN_OPERATIONS = byType('the operation', {
   put: { ...PUT, ignoreValue: FLAG, ignoreLease: FLAG, prevKv: FLAG },
@@ -151,12 +173,24 @@ const GRANT_KEYS = new KnownOptions<Merged<GrantKeys> & KeySelection>('a grant',
 });
 
 export const AUTH_CALLS: Readonly<Record<keyof StoreAuth, Signature>> = {
-  ...{ enable: [LAST], disable: [LAST], status: [LAST], users: [LAST], roles: [LAST] },
-  ...{ user: [_, LAST], deleteUser: [_, LAST], role: [_, LAST], addRole: [_, LAST], deleteRole: [_, LAST] },
-  ...{ addUser: [_, _, LAST], changePassword: [_, _, LAST] },
-  ...{ grantRole: [_, _, LAST], revokeRole: [_, _, LAST] },
-  ...{ grantAction: [_, _, LAST], revokeAction: [_, _, LAST] },
-  ...{ grant: [_, _, GRANT_KEYS, LAST], revoke: [_, GRANT_KEYS, LAST] },
+  enable: [LAST],
+  disable: [LAST],
+  status: [LAST],
+  users: [LAST],
+  roles: [LAST],
+  user: [_, LAST],
+  deleteUser: [_, LAST],
+  role: [_, LAST],
+  addRole: [_, LAST],
+  deleteRole: [_, LAST],
+  addUser: [_, _, LAST],
+  changePassword: [_, _, LAST],
+  grantRole: [_, _, LAST],
+  revokeRole: [_, _, LAST],
+  grantAction: [_, _, LAST],
+  revokeAction: [_, _, LAST],
+  grant: [_, _, GRANT_KEYS, LAST],
+  revoke: [_, GRANT_KEYS, LAST],
 };
 
 const QUOTA: Rules<QuotaSettings> = { maxBytes: ANY, maxKeys: ANY, maxRequestsPerSecond: ANY };

@@ -1,40 +1,11 @@
 /** The middleware that logs slow calls and records spans for traced calls. */
 
 import { KvError, outcomeCode } from '../../foundation/errors.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
-import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import type { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Attributes, Tracer } from '../../foundation/observability/tracing/tracer.ts';
-import type { Clock } from '../../foundation/ports.ts';
-import type { Config } from '../../foundation/settings/config.ts';
 import type { Middleware, ServiceCall } from '../../service/pipeline.ts';
-import type { NodeSummary, Service } from '../../service/service.ts';
+import type { NodeSummary } from '../../service/service.ts';
 import { stageTimes, traceStages } from '../../service/write_stages.ts';
-
-export interface ObserverOptions {
-  readonly config: Config;
-  readonly logger: Logger;
-  readonly clock: Clock;
-  readonly service: Pick<Service, 'summary'>;
-  readonly tracer: Tracer | undefined;
-}
-
-export function callObservers({ config, logger, clock, service, tracer }: ObserverOptions): Middleware[] {
-  const observers: Middleware[] = [];
-  const { slowCallMs: slowMs } = config.log;
-  if (slowMs > 0) {
-    const warnings = new BoundedWarnings(logger, clock);
-    observers.push(new SlowCalls({ slowMs, warnings, summary: () => service.summary() }));
-  }
-  if (tracer !== undefined) observers.push(new TraceCalls(tracer, service.summary().nodeId));
-  return observers;
-}
-
-export interface SlowCallsOptions {
-  /** The duration at which a call counts as slow. */
-  readonly slowMs: number;
-  readonly warnings: BoundedWarnings;
-  readonly summary: () => Pick<NodeSummary, 'leader' | 'nodeId'>;
-}
 
 /**
  * Logs each call that takes longer than `log.slowCallMs`, with a breakdown of its time.
@@ -44,16 +15,24 @@ export interface SlowCallsOptions {
  * - A fast call causes no allocation.
  */
 export class SlowCalls implements Middleware {
-  readonly #options: SlowCallsOptions;
+  readonly #slowMs: number;
+  readonly #warnings: BoundedWarnings;
+  readonly #summary: () => Pick<NodeSummary, 'leader' | 'nodeId'>;
 
-  constructor(options: SlowCallsOptions) {
-    this.#options = options;
+  constructor(
+    slowMs: number,
+    warnings: BoundedWarnings,
+    summary: () => Pick<NodeSummary, 'leader' | 'nodeId'>,
+  ) {
+    this.#slowMs = slowMs;
+    this.#warnings = warnings;
+    this.#summary = summary;
   }
 
   end(call: ServiceCall, tookMs: number, error: unknown): void {
-    if (tookMs < this.#options.slowMs) return;
+    if (tookMs < this.#slowMs) return;
     const { operation, caller, context, identity } = call;
-    this.#options.warnings.warn('a call was slow', {
+    this.#warnings.warn('a call was slow', {
       operation,
       tookMs: Math.round(tookMs),
       ...this.#timeBreakdown(call, tookMs),
@@ -67,7 +46,7 @@ export class SlowCalls implements Middleware {
 
   #timeBreakdown({ operation, startedMs, stages }: ServiceCall, tookMs: number): Record<string, number> {
     if (stages === undefined) {
-      const { leader, nodeId } = this.#options.summary();
+      const { leader, nodeId } = this.#summary();
       // For a forwarded write, name the leader, whose log has the stage timings.
       return operation === 'write' && leader !== 0 && leader !== nodeId ? { leader } : {};
     }
@@ -88,7 +67,7 @@ export class SlowCalls implements Middleware {
  * - An untraced call costs only one check of its options.
  * - Spans never contain user names, keys or values.
  */
-class TraceCalls implements Middleware {
+export class TraceCalls implements Middleware {
   readonly #tracer: Tracer;
   readonly #nodeAttributes: Attributes;
 

@@ -85,11 +85,14 @@ export async function openDoors(
     http1: http1Server,
     moreHttp: (others) =>
       restDoor({
-        ...{ service, limits, ports, others },
+        service,
+        limits,
+        ports,
+        others,
         onError: (error, requestId) => log('a request failed', { error, requestId }),
       }),
   });
-  addClientMetrics(metrics, { traffic, responseBudget: answers, requests, bounds });
+  addClientMetrics(metrics, traffic, answers, requests, bounds);
   addGrpcMetrics(metrics, etcd.counts);
   const protocol = {
     service,
@@ -150,16 +153,14 @@ async function listenForEtcd(
   }
 }
 
-export interface ClientMetricSources {
-  readonly traffic: ClientTraffic;
-  readonly responseBudget: ResponseBudget;
-  readonly requests: RequestBudget;
-  readonly bounds: RejectionLog;
-}
-
 /** Metrics for the client ports: connections, traffic, rejections and response memory. */
-function addClientMetrics(metrics: Metrics, sources: ClientMetricSources): void {
-  const { traffic, responseBudget, requests, bounds } = sources;
+function addClientMetrics(
+  metrics: Metrics,
+  traffic: ClientTraffic,
+  responseBudget: ResponseBudget,
+  requests: RequestBudget,
+  bounds: RejectionLog,
+): void {
   const protocols = Object.entries(traffic.protocols);
   const byProtocol = (read: (one: (typeof protocols)[number][1]) => number): Sample<number>[] =>
     protocols.map(([protocol, one]) => ({ labels: { protocol }, value: read(one) }));

@@ -25,14 +25,12 @@ export interface ServerMetrics {
   close(): void;
 }
 
-export interface ServerMetricsOptions {
-  readonly node: KvorumNode;
-  readonly guards: ServerSecurity;
-  readonly ports: Ports;
-  readonly logger: Logger;
-}
-
-export function serverMetrics({ node, guards, ports, logger }: ServerMetricsOptions): ServerMetrics {
+export function serverMetrics(
+  node: KvorumNode,
+  guards: ServerSecurity,
+  ports: Ports,
+  logger: Logger,
+): ServerMetrics {
   const registry = new MetricsRegistry((metric, error) =>
     logger.warn('a metric could not be read', { metric, error }),
   );
@@ -62,13 +60,11 @@ interface MethodStats {
 }
 
 /**
- * Metrics for service calls: counts by method and result code, durations, and calls in flight.
+ * Middleware that measures service calls: counts by method and result code, durations, and calls in flight.
  *
  * Invariants:
  * - Label cardinality is bounded by the number of service methods and error codes.
  * - A write rejected by the state machine is counted under its rejection code.
- *
- * service/pipeline.ts calls `begin` and `end` around each service call.
  */
 class CallMetrics {
   readonly #methods = new Map<string, MethodStats>();

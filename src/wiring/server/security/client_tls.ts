@@ -64,12 +64,6 @@ export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
   return { mode, clientCertificates };
 }
 
-export interface ClientTlsOptions {
-  readonly config: Config;
-  readonly ports: Ports;
-  readonly logger: Logger;
-}
-
 /** `name` is what the certificate claims, which nobody may have verified. */
 export type OnRefusedCertificate = (name: string, address: string | undefined, reason: string) => void;
 
@@ -88,13 +82,17 @@ export interface ClientTls {
 }
 
 /** @throws KvError CONFIG_INVALID */
-export function openClientTls({ config, ports, logger }: ClientTlsOptions): ClientTls {
+export function openClientTls(config: Config, ports: Ports, logger: Logger): ClientTls {
   const { mode, clientCertificates } = clientTlsMode(config.tls);
   const bounds = new RejectionLog(ports, (message, details) => logger.warn(message, details));
   if (mode === 'off')
     return {
-      ...{ bounds, listen: listenTcp, credentials: undefined },
-      ...{ onChange: () => undefined, onRefused: () => undefined, close: () => undefined },
+      bounds,
+      listen: listenTcp,
+      credentials: undefined,
+      onChange: () => undefined,
+      onRefused: () => undefined,
+      close: () => undefined,
     };
   const { certFile, keyFile, trustedCaFile: caFile, crlFile } = config.tls;
   const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });

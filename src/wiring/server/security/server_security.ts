@@ -39,7 +39,7 @@ export async function openSecurity(config: Config, ports: Ports, logger: Logger)
     for (const component of opened) component.close();
   };
   try {
-    const tls = track(openClientTls({ config, ports, logger }));
+    const tls = track(openClientTls(config, ports, logger));
     const peerTls = track(openPeerTls(config, ports, logger));
     return { tls, peerTls, jwt: track(await openJwt(config, ports, logger)), close };
   } catch (error) {
