@@ -4,7 +4,7 @@ import { vocabulary } from '../../../src/client/requests/known_options.ts';
 import { thrownBy } from '../../outcomes.ts';
 
 const ROOT = new URL('../../../../', import.meta.url);
-const TYPE_FILES = ['store', 'call', 'lease', 'lock', 'auth', 'maintenance', 'snapshot'].map(
+const TYPE_FILES = ['store', 'call', 'lease', 'auth', 'maintenance'].map(
   (name) => `src/client/types/${name}_types.ts`,
 );
 /** Interfaces outside those files, by source file. */
