@@ -1,6 +1,9 @@
 /** Tracks a node's health, including whether its disk accepts writes, and builds its status. */
+
 import type { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { Config } from '../foundation/settings/config.ts';
 import { isLearnerOrJoining } from '../raft/configuration.ts';
 import type { RaftCore } from '../raft/types.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';
@@ -10,12 +13,12 @@ import { failureReason, STOPPING, type StopReason } from './stop_reason.ts';
 
 /** Longer than the log's retry interval and than an idle attempt to reclaim space (disk_reserve.ts). */
 const FULL_DISK_WAIT_MS = 3_000;
+/** An upper bound on the size of an entry excluding its commands. */
+const ENTRY_OVERHEAD_BYTES = 64 * 1024;
 
 export interface HealthOptions {
-  readonly storage: NodeStorage;
-  readonly raft: RaftCore;
-  readonly appliedIndex: () => number;
-  readonly nowMs: () => number;
+  readonly config: Config;
+  readonly ports: Ports;
   readonly logger: Logger;
   readonly version: string;
   readonly pid: number;
@@ -30,6 +33,8 @@ export type MetricsSource = () => Readonly<Record<string, number>>;
 
 export class Health {
   readonly #options: HealthOptions;
+  readonly #storage: NodeStorage;
+  readonly #raft: RaftCore;
   readonly #startedMs: number;
   /** 'ok', or the code of the condition that blocks writes. */
   state = 'ok';
@@ -41,9 +46,11 @@ export class Health {
   /** When proposals began to wait for a full disk. */
   #fullSinceMs: number | undefined;
 
-  constructor(options: HealthOptions) {
+  constructor(options: HealthOptions, storage: NodeStorage, raft: RaftCore) {
     this.#options = options;
-    this.#startedMs = options.nowMs();
+    this.#storage = storage;
+    this.#raft = raft;
+    this.#startedMs = options.ports.clock.monotonicMs();
     if (options.metrics !== undefined) this.metrics.push(options.metrics);
   }
 
@@ -61,20 +68,25 @@ export class Health {
 
   /** Whether the log can append `bytes` and memtables can flush. Also updates and logs the NO_SPACE state. */
   hasSpace(bytes: number): boolean {
-    const { storage } = this.#options;
-    const hasFreeSpace = storage.log.hasSpace(bytes) && !storage.engine.noSpace;
+    const { log, engine } = this.#storage;
+    const hasFreeSpace = log.hasSpace(bytes) && !engine.noSpace;
     this.#updateSpaceState(hasFreeSpace && !this.#isSpaceExhausted);
     if (this.state === 'ok') this.#fullSinceMs = undefined;
     return hasFreeSpace;
   }
 
-  /** Whether proposals of `bytes` lack space and should wait, because a merge or a log cut may free it. */
-  awaitsSpace(bytes: number): boolean {
-    const { storage, nowMs } = this.#options;
-    const { log, engine } = storage;
+  /** Whether queued proposals must wait, because flushes are behind or the log may yet get space for them. */
+  isStalled(queuedBytes: number): boolean {
+    const { config, ports } = this.#options;
+    const { log, engine } = this.#storage;
+    const largestEntry = Math.max(config.raft.maxAppendBytes, config.limits.maxCommandBytes);
+    const bytes = Math.min(queuedBytes, largestEntry) + ENTRY_OVERHEAD_BYTES;
+    if ((engine.behind && !engine.noSpace) || (!log.diskFull && !log.hasSpace(bytes))) return true;
     if (this.state !== 'ok' || !(engine.noSpace || (log.diskFull && !log.hasSpace(bytes)))) return false;
-    this.#fullSinceMs ??= nowMs();
-    return nowMs() - this.#fullSinceMs < FULL_DISK_WAIT_MS;
+    // A merge or a log cut may free space. On a disk that stays full, proposals are rejected instead.
+    const nowMs = ports.clock.monotonicMs();
+    this.#fullSinceMs ??= nowMs;
+    return nowMs - this.#fullSinceMs < FULL_DISK_WAIT_MS;
   }
 
   /** Called when the node cannot free enough space by itself, or has space again (disk_reserve.ts). */
@@ -97,14 +109,15 @@ export class Health {
 
   /** Total size of the tree, the memtables and the log. */
   get dataBytes(): number {
-    const { engine, log } = this.#options.storage;
+    const { engine, log } = this.#storage;
     const { tree, memtableBytes } = engine.stats();
     return tree.sizeBytes + memtableBytes + log.sizeBytes();
   }
 
-  status(): NodeStatus {
-    const { storage, raft, appliedIndex, nowMs, version, pid, rssBytes, endpoints } = this.#options;
-    const { stateMachine, engine, identity, log } = storage;
+  status(appliedIndex: number): NodeStatus {
+    const { ports, version, pid, rssBytes, endpoints } = this.#options;
+    const { stateMachine, engine, identity, log } = this.#storage;
+    const raft = this.#raft;
     const { configuration } = raft.status();
     const stats = engine.stats();
     const { tree, memtableBytes } = stats;
@@ -116,11 +129,11 @@ export class Health {
       term: raft.term,
       leader: raft.leader,
       commitIndex: raft.commitIndex,
-      appliedIndex: appliedIndex(),
+      appliedIndex,
       revision: stateMachine.revision,
       compactRevision: stateMachine.compactRevision,
       version,
-      uptimeMs: Math.round(nowMs() - this.#startedMs),
+      uptimeMs: Math.round(ports.clock.monotonicMs() - this.#startedMs),
       rssBytes: rssBytes(),
       dataBytes: tree.sizeBytes + memtableBytes + log.sizeBytes(),
       health: this.state,

@@ -1,5 +1,5 @@
 /**
- * One node: opens storage, wires replication (replication_parts.ts) to the service, and runs the timers.
+ * One node: opens storage, connects the replica (replica.ts) to the service, and runs the timers.
  *
  * Invariants: there is no module state, so nodes can share a process. `stop` releases all timers, handles and
  * locks. After a disk or apply failure, the node rejects all calls and notifies `onEnd`.
@@ -9,15 +9,21 @@ import { isCorruptionError, KvError } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
 import { hasNoPeers, removedMembers } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';
-import { PEER_STATUS } from '../wire/peer_codec.ts';
+import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
 import type { Housekeeping } from './background/housekeeping.ts';
 import type { LeaderDuties } from './background/leader_duties.ts';
 import type { MaintenanceDuties } from './background/maintenance_duties.ts';
-import type { Repair } from './background/repair.ts';
+import { MemberStatuses } from './background/member_tracking.ts';
+import { Repair } from './background/repair.ts';
+import { AuthGate } from './calls/auth/auth_gate.ts';
+import { CommandSubmitter } from './calls/command_submitter.ts';
+import { FeatureGate } from './calls/feature_gate.ts';
 import { answerPeer, Forwarding } from './calls/forwarding.ts';
-import { handOver } from './calls/hand_over.ts';
 import { KvService } from './calls/kv_service.ts';
+import { MaintenanceService } from './calls/maintenance_service.ts';
 import { Membership } from './calls/membership.ts';
+import { KeyReads } from './calls/reads/key_reads.ts';
+import { LogPages } from './calls/reads/log_pages.ts';
 import { Watches } from './calls/reads/watches.ts';
 import { MemberChecks } from './checks/member_checks.ts';
 import type { DiskReserve } from './directory/disk_reserve.ts';
@@ -25,24 +31,21 @@ import { EpochRecord } from './directory/epoch_record.ts';
 import type { Identity } from './directory/identity.ts';
 import { type NodeStorage, openStorage } from './directory/node_storage.ts';
 import {
+  makeArchiveHold,
+  makeClusterSpace,
   makeDiskReserve,
-  makeFeatureGate,
   makeHousekeeping,
   makeLeaderDuties,
-  makeMaintenance,
-  makeRepair,
+  makeMaintenanceDuties,
+  makeMemberDuties,
 } from './maintenance_parts.ts';
 import type { NodeOptions } from './node_options.ts';
-import type { NodeParts } from './node_parts.ts';
 import { ClockSync, PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
-import { PinnedRevisions } from './replication/pinned_revisions.ts';
-import { ReplicationParts } from './replication/replication_parts.ts';
-import { SingleNodeWriter } from './replication/single_node_writer.ts';
+import { Replica } from './replication/replica.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
-import type { FeatureGate } from './upgrade/feature_gate.ts';
 
 const SWEEP_MS = 100;
 const DUTY_INTERVAL_MS = 200;
@@ -50,10 +53,20 @@ const HOUSEKEEPING_MS = 1_000;
 const HAND_OVER_MS = 1_500;
 const REMOVED_LINGER_MS = 250;
 
+/** A node's internal components, exposed read-only for simulator checks and metrics. */
+export interface NodeParts {
+  readonly storage: NodeStorage;
+  readonly replication: Replica;
+  readonly watches: Watches;
+  readonly forwarding: Forwarding;
+  readonly diskReserve: DiskReserve;
+  readonly checks: MemberChecks;
+}
+
 export class KvorumNode {
   readonly #options: NodeOptions;
   readonly #storage: NodeStorage;
-  readonly #replication: ReplicationParts;
+  readonly #replica: Replica;
   readonly #rpc: PeerRpc;
   readonly #checks: MemberChecks;
   readonly #frames: PeerFrames;
@@ -67,7 +80,6 @@ export class KvorumNode {
   readonly #time: ClockSync;
   readonly #maintenanceDuties: MaintenanceDuties;
   readonly #timers: TimerHandle[] = [];
-  #closed = false;
   /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
   #stallCount = 0;
   #stopping: Promise<void> | undefined;
@@ -86,9 +98,9 @@ export class KvorumNode {
       await node.#start();
     } catch (error) {
       if (node !== undefined) {
-        node.#closed = true;
+        node.#replica.closed = true;
         node.#failPendingCalls();
-        await Promise.all([node.#replication.transport.close(), node.#checks.start.close()]);
+        await Promise.all([node.#replica.transport.close(), node.#checks.start.close()]);
       }
       await storage.close();
       throw asStorageError(error);
@@ -99,117 +111,109 @@ export class KvorumNode {
   private constructor(options: NodeOptions, storage: NodeStorage, record: EpochRecord) {
     this.#options = options;
     this.#storage = storage;
-    const { config, ports, logger } = options;
-    const { engine, stateMachine, identity } = storage;
-    const nowMs = (): number => ports.clock.monotonicMs();
-    const fail = (error: unknown): void => this.#replication.readyLoop.fail(error);
-    const replication = new ReplicationParts(options, storage, {
+    const { config, ports } = options;
+    const { clock } = ports;
+    const { engine, stateMachine } = storage;
+    const replica = new Replica(options, storage, {
       configurationApplied: (configuration, before) => this.#configurationApplied(configuration, before),
       roleChanged: () => this.#roleChanged(),
       beforeRestore: () => this.#watches.beforeRestore(),
-      onFailure: (error) => this.#failed(error),
-      onDamage: (error, stuck) => this.#repair.reportCorruption(error, stuck),
-      isIntact: () => this.#repair.blocked === undefined,
+      failed: (error) => this.#failed(error),
+      damaged: (error, blocksApply) => this.#repair.reportCorruption(error, blocksApply),
+      pendingRepair: () => this.#repair.blocked,
     });
-    this.#replication = replication;
-    const { raft } = replication;
-    const pendingInstall = (): Promise<void> | undefined =>
-      this.#repair.blocked ?? replication.snapshots.pendingInstall;
-    const isSingleNode = (): boolean => hasNoPeers(raft.status().configuration, raft.id);
-    const upgrade = (question: Uint8Array): Promise<Uint8Array> => this.features.answer(question);
-    this.#rpc = new PeerRpc(replication.transport, nowMs, ports.random, (operation, body, timeoutMs) =>
-      operation === PEER_STATUS && body.length > 0
-        ? dispatchStatusQuery(body, { ...this.#checks.responders, upgrade })
-        : answerPeer(this.service, () => raft.role === 'leader', operation, body, timeoutMs),
+    this.#replica = replica;
+    const { raft, transport, deadline } = replica;
+
+    // Peers.
+    const rpc = new PeerRpc(
+      transport,
+      () => clock.monotonicMs(),
+      ports.random,
+      (...call) => this.#answerPeer(...call),
     );
-    this.#checks = new MemberChecks(options, storage, replication, {
-      record,
-      rpc: this.#rpc,
-      pendingInstall,
-      check: () => this.#checkOpen(),
-      raiseAlarm: (alarm) => maintenance.changeAlarmAsCluster('raise', alarm),
+    const forwarding = new Forwarding(replica, rpc);
+    const membership = new Membership(replica);
+    const features = new FeatureGate(replica, rpc);
+    this.#rpc = rpc;
+    this.#forwarding = forwarding;
+    this.#membership = membership;
+    this.features = features;
+    this.#time = new ClockSync(raft, transport, replica.storeClock);
+    this.#frames = new PeerFrames(replica, { rpc, time: this.#time });
+    this.#checks = new MemberChecks(replica, rpc, record, (alarm) =>
+      maintenance.changeAlarmAsCluster('raise', alarm),
+    );
+    this.#repair = new Repair(replica, {
+      rpc,
+      transferLeadership: async () => {
+        await membership.moveLeader(0, clock.monotonicMs() + HAND_OVER_MS);
+      },
     });
-    this.#membership = new Membership({
-      raft,
-      applier: replication.applier,
-      waiters: replication.waiters,
-      clock: ports.clock,
-      clusterId: identity.clusterId,
-      schedule: () => replication.readyLoop.schedule(),
-    });
+    if (storage.lost !== undefined) {
+      this.#repair.markDataLost();
+      void replica.applier.pause();
+    }
+
+    // Disk space and history.
     this.#watches = new Watches({
       engine,
       stateMachine,
       config: config.node,
       timers: options.guardedTimers ?? ports.timers,
-      pendingInstall,
-      isSingleNode,
-      onFailure: fail,
+      pendingInstall: replica.pendingInstall,
+      isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
+      onFailure: replica.fail,
     });
-    this.#repair = makeRepair(options, storage, replication, {
-      rpc: this.#rpc,
-      transferLeadership: async () => {
-        await this.#membership.moveLeader(0, nowMs() + HAND_OVER_MS);
-      },
-      onFailure: fail,
+    const reserve = makeDiskReserve(replica);
+    const hold = makeArchiveHold(replica, reserve);
+    const statuses = new MemberStatuses({
+      clock,
+      fetchStatuses: () => forwarding.clusterStatus(replica.status(), deadline()),
     });
-    this.features = makeFeatureGate(options, storage, replication, { rpc: this.#rpc, pendingInstall });
-    if (storage.lost !== undefined) {
-      this.#repair.markDataLost();
-      void replication.applier.pause();
-    }
-    const pinnedRevisions = new PinnedRevisions(nowMs);
-    this.#diskReserve = makeDiskReserve(options, storage, replication);
-    this.#housekeeping = makeHousekeeping(options, storage, replication, {
-      isLowOnSpace: () => this.#diskReserve.released,
-      archivedUpTo: () => maintenance.hold.retainAfterIndex(),
-      onFailure: (error) => this.#housekeepingFailed(error),
-    });
-    this.#duties = makeLeaderDuties(options, storage, replication, {
-      isSingleNode,
-      isLowOnSpace: () => clusterSpace.isShort,
-      spareBytes: () => this.#diskReserve.spareBytes,
-      lowestPin: () => Math.min(pinnedRevisions.lowest(), this.#watches.lowestNeeded()),
-    });
-    this.#time = new ClockSync(raft, replication.transport, replication.storeClock);
-    this.#frames = new PeerFrames({ ...replication, rpc: this.#rpc, time: this.#time, logger, ports });
-    this.#forwarding = new Forwarding({
-      ...{ ...replication, rpc: this.#rpc, clock: ports.clock },
-      revision: () => stateMachine.revision,
-    });
-    const { maintenance, maintenanceDuties, clusterSpace } = makeMaintenance(options, storage, replication, {
-      ...{ rpc: this.#rpc, forwarding: this.#forwarding, membership: this.#membership },
-      ...{ pinnedRevisions, pendingInstall, diskReserve: this.#diskReserve },
-      checkOpen: () => this.#checkOpen(),
-      write: async (command, callOptions) => this.service.write(command, callOptions),
-    });
-    this.#maintenanceDuties = maintenanceDuties;
-    this.service = new KvService({
-      ...replication,
-      config,
-      writer:
-        options.batching === 'turn' && storage.log.supportsSyncAppend
-          ? new SingleNodeWriter({ ...replication, log: storage.log })
-          : replication.readyLoop,
-      engine,
-      stateMachine,
-      forwarding: this.#forwarding,
-      features: this.features,
-      membership: this.#membership,
-      watches: this.#watches,
-      pinnedRevisions,
-      ports,
-      ...{ passwords: options.passwords, jwt: options.jwt, tracer: options.tracer },
-      pendingInstall,
+    const space = makeClusterSpace(replica, reserve, statuses);
+    this.#diskReserve = reserve;
+    this.#housekeeping = makeHousekeeping(replica, reserve, hold, (error) => this.#housekeepingFailed(error));
+    this.#duties = makeLeaderDuties(replica, reserve, space, this.#watches);
+
+    // Calls.
+    const gate = new AuthGate(stateMachine.auth, clock);
+    const keyReads = new KeyReads(replica, {
+      gate,
       expireKeys: () => this.#duties.expireKeys(),
-      maintenance,
       stallCount: () => this.#stallCount,
-      status: () => replication.health.status(),
-      lineage: storage.lineage,
-      checkOpen: () => this.#checkOpen(),
-      space: clusterSpace,
+    });
+    const submitter = new CommandSubmitter(replica, {
+      forwarding,
+      gate,
+      features,
+      space,
+      barrier: keyReads.barrier,
+    });
+    const maintenance = new MaintenanceService(replica, { rpc, forwarding, submitter });
+    const memberDuties = makeMemberDuties(replica, membership, statuses);
+    this.#maintenanceDuties = makeMaintenanceDuties(replica, maintenance, space, memberDuties);
+    this.service = new KvService(replica, {
+      gate,
+      keyReads,
+      submitter,
+      forwarding,
+      features,
+      membership,
+      maintenance,
+      watches: this.#watches,
+      logPages: new LogPages(replica, hold),
+      repair: this.#repair,
       onRemoved: () => this.#removed(),
-      answerRepair: (operation, body) => this.#repair.servePeer(operation, body),
+    });
+  }
+
+  #answerPeer(operation: PeerOperation, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+    if (operation !== PEER_STATUS || body.length === 0)
+      return answerPeer(this.service, () => this.#replica.raft.role === 'leader', operation, body, timeoutMs);
+    return dispatchStatusQuery(body, {
+      ...this.#checks.responders,
+      upgrade: (question) => this.features.answer(question),
     });
   }
 
@@ -220,19 +224,23 @@ export class KvorumNode {
   /** Internals for read-only inspection between event loop turns. */
   get parts(): NodeParts {
     return {
-      ...{ storage: this.#storage, replication: this.#replication, watches: this.#watches },
-      ...{ forwarding: this.#forwarding, diskReserve: this.#diskReserve, checks: this.#checks },
+      storage: this.#storage,
+      replication: this.#replica,
+      watches: this.#watches,
+      forwarding: this.#forwarding,
+      diskReserve: this.#diskReserve,
+      checks: this.#checks,
     };
   }
 
   async #start(): Promise<void> {
     const { ports, config, logger, guardedTimers = ports.timers } = this.#options;
-    const { raft, readyLoop, snapshots, clockCheck } = this.#replication;
+    const { raft, readyLoop, snapshots, clockCheck } = this.#replica;
     await clockCheck.load();
     await this.#checks.start.begin();
-    await this.#replication.transport.start({
+    await this.#replica.transport.start({
       frame: ({ from, payload }) => {
-        if (!this.#closed && this.#checks.admits(from, payload)) this.#frames.onFrame(from, payload);
+        if (!this.#replica.closed && this.#checks.admits(from, payload)) this.#frames.onFrame(from, payload);
       },
       wasRemoved: (peer) => this.#frames.wasRemoved(peer),
       removed: () => this.#removed(),
@@ -284,7 +292,7 @@ export class KvorumNode {
         this.#checks.run();
         this.features.run();
         // Poll for free space, so that NO_SPACE clears even without writes.
-        if (this.#replication.health.state === 'NO_SPACE') this.#replication.health.hasSpace(0);
+        if (this.#replica.health.state === 'NO_SPACE') this.#replica.health.hasSpace(0);
         snapshots.sweep(this.#diskReserve.released);
         this.#keepHouse();
       }),
@@ -299,49 +307,49 @@ export class KvorumNode {
       const { waitingFor } = this.#checks.start;
       return new KvError('NO_LEADER', `no leader after ${timeoutMs} ms${waitingFor && `: ${waitingFor}`}`);
     };
-    return this.#replication.waiters.until(() => this.#replication.raft.leader !== 0, deadlineMs, onTimeout);
+    return this.#replica.waiters.until(() => this.#replica.raft.leader !== 0, deadlineMs, onTimeout);
   }
 
   /** Whether any local proposal is pending, or any call waits, such as for disk space. */
   get pending(): boolean {
-    return this.#replication.proposals.pending || this.#replication.waiters.pending;
+    return this.#replica.proposals.pending || this.#replica.waiters.pending;
   }
 
   /** Resolves when the log is applied through the first entry of the current term. */
   whenApplied(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
     const error = (): KvError => new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
-    const { waiters, applier, raft } = this.#replication;
+    const { waiters, applier, raft } = this.#replica;
     return waiters.until(() => applier.appliedTerm === raft.term, deadlineMs, error);
   }
 
   /** Removes expired keys and leases now, for short-lived programs. REQUIRES: this node leads. */
   whenExpired(): Promise<void> {
-    return this.#duties.expireAll(this.#replication.raft.term);
+    return this.#duties.expireAll(this.#replica.raft.term);
   }
 
   #sweep(): void {
     const nowMs = this.#options.ports.clock.monotonicMs();
-    this.#replication.proposals.sweep(nowMs);
-    this.#replication.reads.sweep();
+    this.#replica.proposals.sweep(nowMs);
+    this.#replica.reads.sweep();
     this.#rpc.sweep();
-    this.#replication.waiters.sweep(nowMs);
-    this.#replication.readyLoop.scheduleIfNeeded();
+    this.#replica.waiters.sweep(nowMs);
+    this.#replica.readyLoop.scheduleIfNeeded();
   }
 
   #roleChanged(): void {
-    const { role, leader, term } = this.#replication.raft;
+    const { role, leader, term } = this.#replica.raft;
     this.#options.logger.info('role', { role, leader, term });
     this.#checks.start.observe();
     if (role === 'leader') {
       this.#repair.onBecameLeader();
       this.#time.broadcast();
-    } else this.#replication.proposals.rejectQueued(this.service.notLeader());
-    this.#replication.waiters.check();
+    } else this.#replica.proposals.rejectQueued(this.service.notLeader());
+    this.#replica.waiters.check();
   }
 
   #keepHouse(): void {
-    const { readyLoop, snapshots } = this.#replication;
+    const { readyLoop, snapshots } = this.#replica;
     if (!readyLoop.failed && !snapshots.installing && this.#repair.blocked === undefined)
       this.#housekeeping.run();
   }
@@ -350,20 +358,13 @@ export class KvorumNode {
     if (error instanceof KvError && error.code === 'NO_SPACE') {
       this.#options.logger.warn('no room for a checkpoint; trying again', { error });
     } else if (isCorruptionError(error)) this.#repair.reportCorruption(error, false);
-    else this.#replication.readyLoop.fail(error);
-  }
-
-  #checkOpen(): void {
-    if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
-    if (this.#replication.health.state === 'REMOVED')
-      throw new KvError('UNAVAILABLE', 'this node was removed from the cluster');
-    if (this.#replication.readyLoop.failed) throw this.#replication.health.endReason(false);
+    else this.#replica.readyLoop.fail(error);
   }
 
   #failed(error: KvError): void {
     // Errors caused by shutdown are not failures.
-    if (this.#closed) return;
-    this.#replication.health.markFailed(error);
+    if (this.#replica.closed) return;
+    this.#replica.health.markFailed(error);
     this.#options.logger.error('the node has failed and takes no more calls', { error });
     this.#failPendingCalls();
     this.#options.onEnd(error);
@@ -376,26 +377,26 @@ export class KvorumNode {
         this.#forwarding.notifyRemoved(id).catch((error) => {
           this.#options.logger.info('a removed node could not be told', { node: id, error });
           // It may have connected before the removal was applied. A rejected redial notifies it.
-          this.#replication.transport.removePeer(id);
+          this.#replica.transport.removePeer(id);
         });
       }
     }
   }
 
   #removed(): void {
-    if (this.#replication.health.state === 'REMOVED') return;
-    this.#replication.health.state = 'REMOVED';
+    if (this.#replica.health.state === 'REMOVED') return;
+    this.#replica.health.state = 'REMOVED';
     this.#options.logger.info('this node was removed from the cluster');
     // Let the removal's own response, possibly forwarded, go out first. Then fail the other calls.
     this.#options.ports.timers.after(REMOVED_LINGER_MS, () => {
-      if (this.#closed) return;
+      if (this.#replica.closed) return;
       this.#failPendingCalls();
       this.#options.onEnd(undefined);
     });
   }
 
   #failPendingCalls(): void {
-    const { health, proposals, reads, waiters } = this.#replication;
+    const { health, proposals, reads, waiters } = this.#replica;
     const reason = health.endReason;
     proposals.close(reason);
     reads.close(reason);
@@ -406,14 +407,14 @@ export class KvorumNode {
 
   /** Simulates a power loss: stops without handing over, draining, flushing or closing storage. */
   halt(): void {
-    this.#closed = true;
+    this.#replica.closed = true;
     for (const timer of this.#timers.splice(0)) timer.cancel();
-    this.#replication.snapshots.close();
+    this.#replica.snapshots.close();
     this.#repair.close();
-    this.#replication.readyLoop.halt();
+    this.#replica.readyLoop.halt();
     this.#failPendingCalls();
     void this.#checks.start.close();
-    void this.#replication.transport.close();
+    void this.#replica.transport.close();
   }
 
   /** Transfers leadership, drains pending writes and closes everything. Idempotent. */
@@ -422,25 +423,34 @@ export class KvorumNode {
     return this.#stopping;
   }
 
-  async #stop(): Promise<void> {
-    const { raft, readyLoop, applier, proposals, waiters } = this.#replication;
-    if (!readyLoop.failed) {
-      await handOver({
-        membership: this.#membership,
-        waiters,
-        deadlineMs: this.#options.ports.clock.monotonicMs() + HAND_OVER_MS,
-        leads: raft.role === 'leader' && applier.appliedConfiguration.voters.length > 1,
-        pending: () => proposals.pending,
-        logger: this.#options.logger,
-      });
+  /** Transfers leadership and drains pending writes. Logs failures, so that the shutdown always continues. */
+  async #handOver(): Promise<void> {
+    const { raft, applier, proposals, waiters, clock, logger } = this.#replica;
+    const deadlineMs = clock.monotonicMs() + HAND_OVER_MS;
+    try {
+      if (raft.role === 'leader' && applier.appliedConfiguration.voters.length > 1)
+        await this.#membership.moveLeader(0, deadlineMs);
+    } catch (error) {
+      logger.warn('leadership was not handed over', { error });
     }
-    this.#closed = true;
+    const timeoutError = (): KvError => new KvError('TIMEOUT', 'writes were still under way');
+    try {
+      await waiters.until(() => !proposals.pending, deadlineMs, timeoutError);
+    } catch (error) {
+      logger.warn('stopping with writes under way', { error });
+    }
+  }
+
+  async #stop(): Promise<void> {
+    const { readyLoop, applier } = this.#replica;
+    if (!readyLoop.failed) await this.#handOver();
+    this.#replica.closed = true;
     for (const timer of this.#timers.splice(0)) timer.cancel();
-    this.#replication.snapshots.close();
+    this.#replica.snapshots.close();
     this.#repair.close();
     this.#failPendingCalls();
-    await Promise.all([this.#replication.transport.close(), this.#checks.start.close()]);
-    await Promise.all([this.#diskReserve.idle(), this.#replication.clockCheck.close()]);
+    await Promise.all([this.#replica.transport.close(), this.#checks.start.close()]);
+    await Promise.all([this.#diskReserve.idle(), this.#replica.clockCheck.close()]);
     const ends = [readyLoop.stop(), applier.pause()];
     // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.
     await this.#storage.close();

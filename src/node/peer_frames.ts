@@ -1,11 +1,9 @@
 /** Dispatches incoming peer frames by type, and exchanges addresses and the store time with peers. */
+
 import type { Transport } from '../../transports/transport.ts';
 import { isPeerAddress } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
-import type { Logger } from '../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../foundation/observability/logger.ts';
-import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
-import type { Ports } from '../foundation/ports.ts';
 import { wasRemoved } from '../raft/configuration.ts';
 import type { NodeId, RaftCore } from '../raft/types.ts';
 import {
@@ -20,33 +18,29 @@ import {
   FRAME_TIME,
 } from '../wire/peer_codec.ts';
 import type { PeerRpc } from './peers/peer_rpc.ts';
-import type { Applier } from './replication/applier.ts';
-import type { ReadyLoop } from './replication/ready_loop.ts';
+import type { Replica } from './replication/replica.ts';
 import type { StoreClock } from './replication/store_clock.ts';
 
 interface PeerFramesOptions {
-  readonly transport: Transport;
-  readonly readyLoop: ReadyLoop;
-  readonly applier: Applier;
   readonly rpc: PeerRpc;
   readonly time: ClockSync;
-  readonly tracer: Tracer | undefined;
-  readonly logger: Logger;
-  readonly ports: Ports;
 }
 
 export class PeerFrames {
+  readonly #replica: Replica;
   readonly #options: PeerFramesOptions;
   readonly #warnings: BoundedWarnings;
 
-  constructor(options: PeerFramesOptions) {
+  constructor(replica: Replica, options: PeerFramesOptions) {
+    this.#replica = replica;
     this.#options = options;
-    this.#warnings = new BoundedWarnings(options.logger, options.ports.clock);
+    this.#warnings = new BoundedWarnings(replica.logger, replica.clock);
   }
 
   /** Dispatches one frame. An invalid frame is logged and dropped. */
   onFrame(from: number, payload: Uint8Array): void {
-    const { readyLoop, rpc, time } = this.#options;
+    const { readyLoop } = this.#replica;
+    const { rpc, time } = this.#options;
     try {
       switch (payload[0]) {
         case FRAME_RAFT:
@@ -71,7 +65,8 @@ export class PeerFrames {
 
   /** Sends this node's address and the store time to a peer. */
   introduce(to: number): void {
-    const { transport, readyLoop, time } = this.#options;
+    const { transport, readyLoop } = this.#replica;
+    const { time } = this.#options;
     this.#probeTracing(to);
     const address = readyLoop.ownAddress;
     if (address !== undefined) transport.send(to, [encodeIntroduction(address)]);
@@ -81,17 +76,18 @@ export class PeerFrames {
   #onIntroduction(from: number, address: string): void {
     if (!isPeerAddress(address)) throw new KvError('PROTOCOL', 'an introduction without an address');
     this.#probeTracing(from);
-    if (!this.wasRemoved(from)) this.#options.readyLoop.onIntroduction(from, address);
+    if (!this.wasRemoved(from)) this.#replica.readyLoop.onIntroduction(from, address);
   }
 
   /** Called when either the outbound or the inbound connection opens, because the round trip needs both. */
   #probeTracing(peer: number): void {
-    const { rpc, tracer } = this.#options;
+    const { tracer } = this.#replica;
+    const { rpc } = this.#options;
     if (tracer !== undefined && !rpc.isTracing(peer)) rpc.probeTracing(peer);
   }
 
   wasRemoved(peer: number): boolean {
-    return wasRemoved(this.#options.applier.appliedConfiguration, peer);
+    return wasRemoved(this.#replica.applier.appliedConfiguration, peer);
   }
 }
 

@@ -24,7 +24,7 @@ async function setUpLeader(voters: number, isFull: boolean, health: Record<numbe
   const room = new ClusterSpace({
     raft,
     clock,
-    isLowOnSpace: () => isFull,
+    reserve: { isExhausted: isFull, isReclaiming: false },
     statuses: new MemberStatuses({ clock, fetchStatuses: async () => statuses as unknown as NodeStatus[] }),
     schedule: () => undefined,
     info: () => undefined,

@@ -37,7 +37,7 @@ function createReserve(
     dataBytes: () => dataBytes,
     neededBytes: () => 5 * MIB,
     compactionTempBytes: () => 0,
-    writtenBytes: () => 0,
+    applier: { appliedBytes: 0 },
     gate: new SpaceGate(),
     isFull: () => full.is,
     isBusy: () => false,
@@ -171,21 +171,21 @@ test('keeps reclaiming while the store is busy, until ten seconds bring no space
 
 test('the room is measured by what is written, and writes wait for a measure that is late', async () => {
   const disk = await newDisk();
-  const written = { bytes: 0 };
+  const written = { appliedBytes: 0 };
   const gate = new SpaceGate();
   const diskReserve = createReserve(disk, { is: false }, 0, {
     gate,
-    writtenBytes: () => written.bytes,
+    applier: written,
   }).diskReserve;
   assert.is(diskReserve.released, false);
   await diskReserve.idle();
   assert.is(diskReserve.spareBytes, 95 * MIB);
   disk.capacityBytes = 3 * MIB;
-  written.bytes = 10 * MIB;
+  written.appliedBytes = 10 * MIB;
   assert.is(diskReserve.released, false);
   await diskReserve.idle();
   assert.is(diskReserve.released, false, 'not looked at yet');
-  written.bytes = 12 * MIB;
+  written.appliedBytes = 12 * MIB;
   assert.is(diskReserve.released, false);
   assert.is(gate.held, undefined);
   await diskReserve.idle();
@@ -193,14 +193,14 @@ test('the room is measured by what is written, and writes wait for a measure tha
 });
 
 test('writes wait for a measure where more was written than the last one allows', async () => {
-  const written = { bytes: 0 };
+  const written = { appliedBytes: 0 };
   const gate = new SpaceGate();
   const { diskReserve } = createReserve(await newDisk(), { is: false }, 0, {
     gate,
-    writtenBytes: () => written.bytes,
+    applier: written,
   });
   await runRounds({ diskReserve }, 1);
-  written.bytes = 50 * MIB;
+  written.appliedBytes = 50 * MIB;
   assert.is(diskReserve.released, false);
   assert.ok(gate.held !== undefined);
   await gate.held;

@@ -18,10 +18,9 @@ test('proposals are pending until they are committed, refused or late', async ()
     maxEntryBytes: 1_000,
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
-    propose: () => ({ ok: true, term: 1, index: index++ }),
-    hasCapacity: () => true,
-    isStalled: () => false,
-    nowMs: () => 0,
+    raft: { propose: () => ({ ok: true, term: 1, index: index++ }) },
+    health: { hasSpace: () => true, isStalled: () => false },
+    clock: { monotonicMs: () => 0, wallMs: () => 0 },
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, realPorts().clock)),
   });
   const ends: Promise<string>[] = [];

@@ -291,30 +291,30 @@ test('an entry whose reads must come from the disk is applied when they are ther
     maxEntryBytes: MIB,
     maxPendingBytes: MIB,
     limits,
-    propose: () => ({ ok: false, reason: 'notLeader' }),
-    hasCapacity: () => true,
-    isStalled: () => false,
-    nowMs: () => 0,
+    raft: { propose: () => ({ ok: false, reason: 'notLeader' }) },
+    health: { hasSpace: () => true, isStalled: () => false },
+    clock: { monotonicMs: () => 0, wallMs: () => 0 },
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, ports.clock)),
   });
   const indexes: number[] = [];
   const failures: unknown[] = [];
-  const applier = new Applier({
-    engine,
-    stateMachine,
-    proposals,
-    clock: ports.clock,
-    timers: ports.timers,
-    appliedIndex: 0,
-    appliedTerm: 1,
-    appliedConfiguration: { voters: [1], votersOutgoing: [], learners: [], members: [], lastId: 1 },
-    captureState: () => new Uint8Array(0),
-    onApplied: (index) => indexes.push(index),
-    onConfiguration: () => undefined,
-    onTerm: () => undefined,
-    onDamage: (error) => failures.push(error),
-    onFailure: (error) => failures.push(error),
-  });
+  const applier = new Applier(
+    {
+      engine,
+      stateMachine,
+      proposals,
+      clock: ports.clock,
+      timers: ports.timers,
+      storage: {
+        appliedIndex: 0,
+        appliedTerm: 1,
+        appliedConfiguration: { voters: [1], votersOutgoing: [], learners: [], members: [], lastId: 1 },
+        lineage: { beginTerm: () => undefined },
+      },
+      listener: { configurationApplied: () => undefined, damaged: (error) => failures.push(error) },
+    },
+    { onApplied: (index) => indexes.push(index), fail: (error) => failures.push(error) },
+  );
   const single = new ReusedEntry(1000);
   const entryOf = (index: number, command: Uint8Array): Entry => ({
     index,

@@ -28,10 +28,9 @@ function proposals(log: { term: number; index: number }): Proposals {
     maxEntryBytes: 1_000,
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
-    propose: () => ({ ok: true, term: log.term, index: log.index++ }),
-    hasCapacity: () => true,
-    isStalled: () => false,
-    nowMs: () => 0,
+    raft: { propose: () => ({ ok: true, term: log.term, index: log.index++ }) },
+    health: { hasSpace: () => true, isStalled: () => false },
+    clock: { monotonicMs: () => 0, wallMs: () => 0 },
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, testPorts.clock)),
   });
 }

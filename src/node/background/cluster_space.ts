@@ -10,10 +10,12 @@
  * - At most one leadership transfer is in progress.
  * - Without recent member statuses, the leader considers only its own disk.
  */
+
 import type { Clock } from '../../foundation/ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
+import type { DiskReserve } from '../directory/disk_reserve.ts';
 import type { MemberStatuses } from './member_tracking.ts';
 
 /** An older result comes from an earlier leadership term and is ignored. */
@@ -27,9 +29,7 @@ export const RECLAIMING_METRIC = 'storage_reclaiming_space';
 export interface ClusterSpaceOptions {
   readonly raft: RaftCore;
   readonly clock: Clock;
-  /** Whether this node lacks the disk space for writes, and cannot free it. */
-  readonly isLowOnSpace: () => boolean;
-  readonly isReclaiming: () => boolean;
+  readonly reserve: Pick<DiskReserve, 'isExhausted' | 'isReclaiming'>;
   readonly statuses: MemberStatuses;
   /** Wakes the ready loop to send the leadership transfer messages. */
   readonly schedule: () => void;
@@ -58,23 +58,23 @@ export class ClusterSpace {
 
   /** True if writes that need space are rejected. */
   get isFull(): boolean {
-    return this.#options.isLowOnSpace() || this.quorumLacksSpace;
+    return this.#options.reserve.isExhausted || this.quorumLacksSpace;
   }
 
   /** True if writes that need space wait or are rejected. History is then dropped. */
   get isShort(): boolean {
-    return this.#options.isReclaiming() || this.isFull || (this.#followersAreShort && this.#isCurrent);
+    return this.#options.reserve.isReclaiming || this.isFull || (this.#followersAreShort && this.#isCurrent);
   }
 
   get #isCurrent(): boolean {
     return this.#options.clock.monotonicMs() - this.#checkedAtMs < RESULT_TTL_MS;
   }
 
-  /** Starts a poll if one is due. Called several times a second on the leader. */
+  /** Called several times a second on the leader. */
   run(): void {
     const { clock } = this.#options;
     const nowMs = clock.monotonicMs();
-    const isFull = this.#options.isLowOnSpace();
+    const isFull = this.#options.reserve.isExhausted;
     const { voters } = this.#options.raft.status().configuration;
     const others = this.#otherVoters(voters);
     const full = others.filter(isDiskFull).length + (isFull ? 1 : 0);

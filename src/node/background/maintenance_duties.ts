@@ -27,7 +27,7 @@ interface MaintenanceDutiesOptions {
   readonly compare: () => Promise<ClusterHash>;
   /** Advances pending quota usage counts. */
   readonly countQuotas: () => void;
-  /** Replaces dead members and handles leader placement (member_duties.ts). */
+  /** Replaces dead members and handles leader placement. */
   readonly members: { run(): void };
   readonly warn: (message: string, fields: Record<string, unknown>) => void;
 }
@@ -43,7 +43,7 @@ export class MaintenanceDuties {
     this.#lastCompareMs = options.clock.monotonicMs();
   }
 
-  /** Starts a poll if one is due. Called several times a second on the leader. */
+  /** Called several times a second on the leader. */
   run(): void {
     this.#options.clusterSpace.run();
     this.#syncSpaceAlarm();

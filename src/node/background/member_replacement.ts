@@ -167,8 +167,11 @@ export class MemberReplacement {
     const { replace, silence, logger, onReplaced } = this.#options;
     const silentMs = silence.silentMsOf(member.id);
     const fields = {
-      ...{ node: member.id, address: member.peerAddress },
-      ...{ by: by.id, byAddress: by.peerAddress, silentSeconds: Math.round(silentMs / 1_000) },
+      node: member.id,
+      address: member.peerAddress,
+      by: by.id,
+      byAddress: by.peerAddress,
+      silentSeconds: Math.round(silentMs / 1_000),
     };
     logger.warn('replacing a member that has not answered for too long', fields);
     let error: KvError | undefined;

@@ -15,20 +15,17 @@
  * - Only one repair runs at a time.
  * - Any step may fail and is retried.
  */
+
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
-import type { TimerHandle, Timers } from '../../foundation/ports.ts';
+import type { TimerHandle } from '../../foundation/ports.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
-import type { NodeId, RaftCore } from '../../raft/types.ts';
-import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
-import type { SnapshotFile, SnapshotKey, SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
+import type { NodeId } from '../../raft/types.ts';
+import type { SnapshotFile, SnapshotKey } from '../../storage/snapshot/snapshot_store.ts';
 import { encodeJson, PEER_SNAPSHOT, PEER_SNAPSHOT_READ, type PeerOperation } from '../../wire/peer_codec.ts';
-import type { NodeState } from '../node_state.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Applier } from '../replication/applier.ts';
-import type { Snapshots } from '../replication/snapshots.ts';
+import type { Replica } from '../replication/replica.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
 /**
@@ -57,25 +54,14 @@ const snapshotResponseSchema = z.object({
 });
 const chunkRequestSchema = z.object({ index: z.number().int().min(0), offset: z.number().int().min(0) });
 
-export interface RepairOptions {
-  readonly raft: RaftCore;
-  readonly log: SegmentedLog;
-  readonly applier: Applier;
-  readonly snapshots: Snapshots;
-  readonly store: SnapshotStore;
+interface RepairOptions {
   readonly rpc: PeerRpc;
-  readonly timers: Timers;
-  readonly logger: Logger;
   /** Transfers leadership to another node. */
   readonly transferLeadership: () => Promise<void>;
-  /** Restores the state machine from a snapshot. */
-  readonly restore: (state: NodeState) => void;
-  /** Reports whether the store is corrupt, for the node's status. */
-  readonly onState: (damaged: boolean) => void;
-  readonly onFailure: (error: unknown) => void;
 }
 
 export class Repair {
+  readonly #replica: Replica;
   readonly #options: RepairOptions;
   #running = false;
   #closed = false;
@@ -83,7 +69,8 @@ export class Repair {
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   #timer: { handle: TimerHandle; wake: () => void } | undefined;
 
-  constructor(options: RepairOptions) {
+  constructor(replica: Replica, options: RepairOptions) {
+    this.#replica = replica;
     this.#options = options;
   }
 
@@ -114,16 +101,16 @@ export class Repair {
    */
   reportCorruption(error: unknown, stuck: boolean): void {
     if (this.#closed) return;
-    const { raft, applier, logger, onState, onFailure } = this.#options;
+    const { raft, applier, logger } = this.#replica;
     const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
-    if (isSingleNode && stuck) return onFailure(error);
+    if (isSingleNode && stuck) return this.#replica.fail(error);
     if (stuck && this.#blocked === undefined) {
       this.#stuckIndex = applier.appliedIndex + 1;
       this.#block();
     }
     if (this.#running) return;
     this.#running = true;
-    onState(true);
+    this.#replica.health.setDamaged(true);
     logger.error(
       isSingleNode
         ? 'a file of the store is damaged: reads that need the damaged part fail, all others go on; there is no other node to repair it from'
@@ -149,7 +136,7 @@ export class Repair {
 
   /** Serves a snapshot request or chunk read for a peer's repair. */
   async servePeer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
-    const { applier, snapshots } = this.#options;
+    const { applier, snapshots } = this.#replica;
     if (operation === PEER_SNAPSHOT_READ) {
       const { index, offset } = parsePeerJson(chunkRequestSchema, body);
       const bytes = snapshots.read(index, offset, CHUNK_BYTES);
@@ -170,13 +157,13 @@ export class Repair {
   }
 
   async #run(): Promise<void> {
-    const { logger, onState } = this.#options;
+    const { logger } = this.#replica;
     for (let delayMs = RETRY_MS; !this.#closed; delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)) {
       try {
         if (await this.#repair()) {
           this.#running = false;
           this.#stuckIndex = 0;
-          onState(false);
+          this.#replica.health.setDamaged(false);
           this.#unblock();
           return;
         }
@@ -189,7 +176,7 @@ export class Repair {
 
   /** Makes one repair attempt. Returns false if no peer could help or the node's state changed meanwhile. */
   async #repair(): Promise<boolean> {
-    const { raft, applier, snapshots } = this.#options;
+    const { raft, applier, snapshots } = this.#replica;
     const peers = raft
       .status()
       .configuration.members.map(({ id }) => id)
@@ -211,7 +198,8 @@ export class Repair {
    * snapshot.
    */
   async #tryTransferLeadership(): Promise<void> {
-    const { raft, transferLeadership, logger } = this.#options;
+    const { raft, logger } = this.#replica;
+    const { transferLeadership } = this.#options;
     if (raft.role !== 'leader') return;
     try {
       await transferLeadership();
@@ -221,7 +209,7 @@ export class Repair {
   }
 
   async #repairFromOneOf(peers: readonly NodeId[]): Promise<boolean> {
-    const { raft, logger } = this.#options;
+    const { raft, logger } = this.#replica;
     const wasLeader = raft.role === 'leader';
     for (const peer of peers) {
       try {
@@ -244,7 +232,8 @@ export class Repair {
   async #fetch(peer: NodeId, wasLeader: boolean): Promise<SnapshotFile | undefined> {
     const made = await this.#awaitSnapshot(peer, wasLeader);
     if (made === undefined) return undefined;
-    const { store, rpc } = this.#options;
+    const { rpc } = this.#options;
+    const store = this.#replica.storage.snapshots;
     let offset = store.receive(made, 0, new Uint8Array(0));
     while (offset < made.sizeBytes) {
       if (this.#shouldAbort(wasLeader)) return undefined;
@@ -265,7 +254,8 @@ export class Repair {
    * abort.
    */
   async #awaitSnapshot(peer: NodeId, wasLeader: boolean): Promise<SnapshotKey | undefined> {
-    const { rpc, applier } = this.#options;
+    const { applier } = this.#replica;
+    const { rpc } = this.#options;
     for (let poll = 0; poll < MAX_POLLS && !this.#shouldAbort(wasLeader); poll++) {
       const request = encodeJson({ minIndex: Math.max(applier.appliedIndex, this.#stuckIndex) });
       const { made } = parsePeerJson(
@@ -279,11 +269,12 @@ export class Repair {
   }
 
   #shouldAbort(wasLeader: boolean): boolean {
-    return this.#closed || (!wasLeader && this.#options.raft.role === 'leader');
+    return this.#closed || (!wasLeader && this.#replica.raft.role === 'leader');
   }
 
   async #replaceWith(file: SnapshotFile): Promise<boolean> {
-    const { raft, log, applier, snapshots, restore } = this.#options;
+    const { raft, log, applier, snapshots } = this.#replica;
+    const { restore } = this.#replica.readyLoop;
     for (let poll = 0; poll < MAX_POLLS && !this.#closed; poll++) {
       if (applier.appliedIndex > file.index) return false;
       const ready = raft.commitIndex >= file.index || log.lastIndex() < file.index;
@@ -304,7 +295,7 @@ export class Repair {
         this.#timer = undefined;
         resolve();
       };
-      this.#timer = { handle: this.#options.timers.after(delayMs, wake), wake };
+      this.#timer = { handle: this.#replica.timers.after(delayMs, wake), wake };
     });
   }
 

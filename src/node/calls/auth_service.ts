@@ -21,10 +21,10 @@ import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';
 import type { ClientCommandLimits } from '../../wire/commands/command_codec.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/messages.ts';
-import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { ClaimedRoles, JwtIdentities } from './auth/jwt_identities.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
+import type { FeatureGate } from './feature_gate.ts';
 
 interface AuthServiceOptions {
   readonly gate: AuthGate;

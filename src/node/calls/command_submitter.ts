@@ -1,6 +1,6 @@
 /**
- * Takes a command into the log: checks its limits, adds the caller's identity, proposes it and returns its
- * result.
+ * Takes a command into the log: checks its limits, authorizes it, prefetches what it reads on a single node,
+ * proposes it and returns its result.
  *
  * A follower forwards the command to the leader. The leader never forwards it again.
  *
@@ -9,48 +9,31 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import type { Config } from '../../foundation/settings/config.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
-import type { StateMachine } from '../../kv/state_machine.ts';
-import type { RaftCore } from '../../raft/types.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
-import type { Engine } from '../../storage/engine/engine_port.ts';
 import { maxCommandItems } from '../../wire/bytes/request_size.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
-import type { ReadyLoop } from '../replication/ready_loop.ts';
-import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
-import type { FeatureGate } from '../upgrade/feature_gate.ts';
-import type { Waiters } from '../waiters.ts';
+import type { Replica } from '../replication/replica.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
+import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 
 /** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
 const SPACE_REPLY_MS = 250;
 
-export interface CommandSubmitterOptions {
-  readonly config: Config;
-  readonly raft: RaftCore;
-  readonly readyLoop: ReadyLoop;
-  readonly writer: SingleNodeWriter | ReadyLoop;
+interface CommandSubmitterOptions {
   readonly forwarding: Forwarding;
-  readonly engine: Engine;
-  readonly stateMachine: StateMachine;
   readonly gate: AuthGate;
   readonly features: Pick<FeatureGate, 'allows'>;
   /** Resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
-  readonly isSingleNode: () => boolean;
-  readonly deadline: (call: CallOptions | undefined) => number;
-  /** Throws if the node accepts no calls. */
-  readonly checkOpen: () => void;
   readonly space: Pick<ClusterSpace, 'isShort' | 'isFull'>;
-  readonly waiters: Waiters;
 }
 
 /** A command's bytes and its decoded form, so that the leader decodes it once. */
@@ -62,14 +45,18 @@ interface Submission {
 }
 
 export class CommandSubmitter {
+  readonly #replica: Replica;
   readonly #options: CommandSubmitterOptions;
+  readonly #maxItems: number;
   /** Settles when the last write that waits for its preflight reads may be proposed. */
   #lastPreflight: Promise<unknown> | undefined;
   /** Size of the writes that wait for disk space. */
   #awaitingSpaceBytes = 0;
 
-  constructor(options: CommandSubmitterOptions) {
+  constructor(replica: Replica, options: CommandSubmitterOptions) {
+    this.#replica = replica;
     this.#options = options;
+    this.#maxItems = maxCommandItems(replica.config.limits);
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
@@ -77,7 +64,7 @@ export class CommandSubmitter {
     try {
       const submission = this.#submission(bytes, decoded, call);
       const command = submission.decoded;
-      checkClientCommand(command, this.#options.config.limits, bytes.length);
+      checkClientCommand(command, this.#replica.config.limits, bytes.length);
       if ('id' in command && command.id.fingerprint !== undefined)
         return this.#submitFingerprinted(submission, command);
       return this.#authorize(submission);
@@ -110,7 +97,7 @@ export class CommandSubmitter {
   submitForwarded(bytes: Uint8Array, call: CallOptions): Promise<CommandResult> {
     try {
       const submission = this.#submission(bytes, undefined, call);
-      checkForwardedCommand(submission.decoded, this.#options.config.limits, bytes.length);
+      checkForwardedCommand(submission.decoded, this.#replica.config.limits, bytes.length);
       return Promise.resolve(this.#propose(submission));
     } catch (error) {
       return Promise.reject(error);
@@ -120,14 +107,15 @@ export class CommandSubmitter {
   #submission(bytes: Uint8Array, decoded: Command | undefined, call: CallOptions | undefined): Submission {
     return {
       bytes,
-      decoded: decoded ?? decodeCommand(bytes, 0, bytes.length, maxCommandItems(this.#options.config.limits)),
+      decoded: decoded ?? decodeCommand(bytes, 0, bytes.length, this.#maxItems),
       call,
-      deadlineMs: this.#options.deadline(call),
+      deadlineMs: this.#replica.deadline(call),
     };
   }
 
   #authorize(submission: Submission): MaybePromise<CommandResult> {
-    const { gate, barrier, checkOpen } = this.#options;
+    const { checkOpen } = this.#replica;
+    const { gate, barrier } = this.#options;
     const { decoded } = submission;
     if (!gate.auth.enabled || decoded.type === 'asUser') return this.#propose(submission);
     checkOpen();
@@ -145,13 +133,14 @@ export class CommandSubmitter {
   }
 
   #isReclaiming(): boolean {
-    const { space, raft } = this.#options;
+    const { raft } = this.#replica;
+    const { space } = this.#options;
     return raft.role === 'leader' && space.isShort && !space.isFull;
   }
 
   /** Waits until the store has reclaimed space or has given up. */
   async #proposeWithSpace({ bytes, call, deadlineMs }: Submission): Promise<CommandResult> {
-    const { waiters, config } = this.#options;
+    const { waiters, config } = this.#replica;
     const waitingBytes = this.#awaitingSpaceBytes;
     if (waitingBytes > 0 && waitingBytes + bytes.length > config.node.maxPendingBytes)
       throw new KvError(
@@ -174,12 +163,13 @@ export class CommandSubmitter {
   }
 
   #proposeNow(submission: Submission): MaybePromise<CommandResult> {
-    const { raft, writer, forwarding, engine, stateMachine, checkOpen } = this.#options;
+    const { raft, writer, engine, stateMachine, checkOpen } = this.#replica;
+    const { forwarding } = this.#options;
     const { bytes, decoded, call, deadlineMs } = submission;
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
     if (this.#options.space.isFull) assertCannotGrowStore(decoded);
-    const preflight = this.#options.isSingleNode()
+    const preflight = this.#replica.isSingleNode()
       ? engine.checkReadable(stateMachine.reads(decoded))
       : undefined;
     if (preflight !== undefined || this.#lastPreflight !== undefined)
@@ -200,7 +190,7 @@ export class CommandSubmitter {
     return turn.then(([own]) => {
       if (this.#lastPreflight === turn) this.#lastPreflight = undefined;
       if (own.status === 'rejected') throw own.reason;
-      return this.#options.readyLoop.propose(copy, deadlineMs, call);
+      return this.#replica.readyLoop.propose(copy, deadlineMs, call);
     });
   }
 }

@@ -5,12 +5,12 @@
  * its deadline. A write without a response may have been applied, so it is never resent here. Clients with a
  * session can retry it safely.
  */
+
 import * as z from 'zod';
 import { KvError, outcomeCode } from '../../foundation/errors.ts';
-import type { TraceContext, Tracer } from '../../foundation/observability/tracing/tracer.ts';
-import type { Clock } from '../../foundation/ports.ts';
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import type { NodeId, RaftCore } from '../../raft/types.ts';
+import type { NodeId } from '../../raft/types.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
 import { traceStages } from '../../service/write_stages.ts';
@@ -44,7 +44,7 @@ import {
 } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Waiters } from '../waiters.ts';
+import type { Replica } from '../replication/replica.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
 /** How long a forwarded write's response waits for the local apply. */
@@ -118,15 +118,6 @@ const statusSchema = z.object({
   metrics: z.record(z.string(), z.number()).default({}),
 });
 
-interface ForwardingOptions {
-  readonly rpc: PeerRpc;
-  readonly raft: RaftCore;
-  readonly waiters: Waiters;
-  readonly clock: Clock;
-  /** Returns this node's applied revision. */
-  readonly revision: () => number;
-}
-
 /** The local service that handles calls forwarded by peers. */
 interface ForwardTarget extends Service {
   writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
@@ -145,13 +136,15 @@ interface ForwardTarget extends Service {
 }
 
 export class Forwarding {
-  readonly #options: ForwardingOptions;
+  readonly #replica: Replica;
+  readonly #rpc: PeerRpc;
   /** Number of forwarded writes in flight, and number that have failed since startup. */
   pendingWrites = 0;
   failedWrites = 0;
 
-  constructor(options: ForwardingOptions) {
-    this.#options = options;
+  constructor(replica: Replica, rpc: PeerRpc) {
+    this.#replica = replica;
+    this.#rpc = rpc;
   }
 
   async write(command: Uint8Array, deadlineMs: number, call?: CallOptions): Promise<CommandResult> {
@@ -166,7 +159,7 @@ export class Forwarding {
       this.pendingWrites--;
     }
     const result = decodeResult(new ByteReader(body));
-    if (result.revision > this.#options.revision()) await this.#awaitApplied(result.revision);
+    if (result.revision > this.#replica.stateMachine.revision) await this.#awaitApplied(result.revision);
     return result;
   }
 
@@ -175,12 +168,12 @@ export class Forwarding {
    * on a partitioned node, because the write is committed.
    */
   async #awaitApplied(revision: number): Promise<void> {
-    const { waiters, clock, revision: own } = this.#options;
+    const { waiters, clock, stateMachine } = this.#replica;
     const deadlineMs = clock.monotonicMs() + LOCAL_APPLY_WAIT_MS;
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `revision ${revision} did not come here in time`);
     await waiters
-      .until(() => own() >= revision, deadlineMs, timeoutError)
+      .until(() => stateMachine.revision >= revision, deadlineMs, timeoutError)
       .catch((error: unknown) => {
         if (!(error instanceof KvError)) throw error;
       });
@@ -254,7 +247,8 @@ export class Forwarding {
   }
 
   async clusterStatus(own: NodeStatus, deadlineMs: number): Promise<NodeStatus[]> {
-    const { raft, rpc, clock } = this.#options;
+    const { raft, clock } = this.#replica;
+    const rpc = this.#rpc;
     const timeoutMs = Math.max(1, Math.min(STATUS_TIMEOUT_MS, deadlineMs - clock.monotonicMs()));
     const others = raft.status().configuration.members.filter((member) => member.id !== raft.id);
     const answers = await Promise.allSettled(
@@ -268,7 +262,7 @@ export class Forwarding {
 
   /** Notifies a node that it was removed from the cluster. Best effort. */
   async notifyRemoved(id: NodeId): Promise<void> {
-    await this.#options.rpc.call(id, PEER_REMOVED, EMPTY_BODY, STATUS_TIMEOUT_MS);
+    await this.#rpc.call(id, PEER_REMOVED, EMPTY_BODY, STATUS_TIMEOUT_MS);
   }
 
   /** Sends a request to the leader, waiting for one if necessary. `trace` applies only to writes. */
@@ -278,7 +272,8 @@ export class Forwarding {
     deadlineMs: number,
     trace?: TraceContext,
   ): Promise<Uint8Array> {
-    const { raft, rpc, waiters, clock } = this.#options;
+    const { raft, waiters, clock } = this.#replica;
+    const rpc = this.#rpc;
     if (raft.leader === 0) {
       const timeoutError = (): KvError =>
         new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
@@ -367,23 +362,19 @@ function withTrace(command: Uint8Array, trace: TraceContext): Uint8Array {
   return body.raw(command).finish();
 }
 
-interface TracingNode {
-  readonly tracer: Tracer | undefined;
-  readonly clock: Clock;
-  readonly nodeId: number;
-}
-
 /** Traces a forwarded write in a local span, as a child of the forwarding node's span. */
 export async function tracedWrite(
-  { tracer, clock, nodeId }: TracingNode,
+  { tracer, clock, raft }: Replica,
   trace: TraceContext,
   timeoutMs: number,
   write: (options: CallOptions) => Promise<CommandResult>,
 ): Promise<CommandResult> {
   const startMs = clock.monotonicMs();
-  const node = { 'db.system.name': 'kvorum', 'kvorum.node.id': nodeId };
+  const node = { 'db.system.name': 'kvorum', 'kvorum.node.id': raft.id };
   const span = tracer?.start('kvorum/forwardedWrite', {
-    ...{ kind: 'server', parent: trace, startMs },
+    kind: 'server',
+    parent: trace,
+    startMs,
     attributes: { ...node, 'rpc.system.name': 'kvorum', 'rpc.method': 'kvorum/forwardedWrite' },
   });
   const options: CallOptions = { timeoutMs, request: { trace, span } };

@@ -8,15 +8,11 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import type { TraceContext, Tracer } from '../../foundation/observability/tracing/tracer.ts';
-import type { Ports } from '../../foundation/ports.ts';
+import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import type { Config } from '../../foundation/settings/config.ts';
-import type { Command, CommandResult } from '../../kv/model/command.ts';
-import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Member, RaftCore } from '../../raft/types.ts';
-import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
-import { type Passwords, ScryptPasswords } from '../../security/passwords.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
+import type { Member } from '../../raft/types.ts';
+import { ScryptPasswords } from '../../security/passwords.ts';
 import type { AdministrationCall } from '../../service/calls.ts';
 import type {
   AuthService,
@@ -29,7 +25,6 @@ import type {
   WatchHandle,
   WatchSink,
 } from '../../service/service.ts';
-import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
 import { type Lineage, termStarts } from '../../wire/messages/lineage.ts';
 import type {
@@ -50,19 +45,12 @@ import type {
   WatchRequest,
 } from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
-import type { LineageRecord } from '../directory/lineage_record.ts';
-import type { Applier } from '../replication/applier.ts';
-import type { ClockCheck } from '../replication/clock_check.ts';
-import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
-import type { ReadBarrier } from '../replication/read_barrier.ts';
-import type { ReadyLoop } from '../replication/ready_loop.ts';
-import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
-import type { StoreClock } from '../replication/store_clock.ts';
-import type { FeatureGate } from '../upgrade/feature_gate.ts';
-import type { Waiters } from '../waiters.ts';
-import { AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
+import type { Repair } from '../background/repair.ts';
+import type { Replica } from '../replication/replica.ts';
+import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { NodeAuthService } from './auth_service.ts';
-import { CommandSubmitter, type CommandSubmitterOptions } from './command_submitter.ts';
+import type { CommandSubmitter } from './command_submitter.ts';
+import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import { tracedWrite } from './forwarding.ts';
 import { NodeLeaseService } from './lease_service.ts';
@@ -70,7 +58,8 @@ import type { MaintenanceService } from './maintenance_service.ts';
 import type { Membership } from './membership.ts';
 import { MembershipCalls } from './membership.ts';
 import { NodeQuotaService } from './quota_service.ts';
-import { KeyReads } from './reads/key_reads.ts';
+import type { KeyReads } from './reads/key_reads.ts';
+import type { LogPages } from './reads/log_pages.ts';
 import { RangeReads, readRangePage } from './reads/range_reads.ts';
 import type { Watches } from './reads/watches.ts';
 import { AuthWatches } from './reads/watches.ts';
@@ -80,41 +69,17 @@ const ELECTION_TIMEOUTS = 4;
 const MIN_ELECTION_MS = 3_000;
 
 interface KvServiceOptions {
-  readonly config: Config;
-  readonly raft: RaftCore;
-  readonly readyLoop: ReadyLoop;
-  readonly applier: Applier;
-  readonly writer: SingleNodeWriter | ReadyLoop;
-  readonly engine: Engine;
-  readonly stateMachine: StateMachine;
-  readonly reads: ReadBarrier;
-  readonly waiters: Waiters;
+  readonly gate: AuthGate;
+  readonly keyReads: KeyReads;
+  readonly submitter: CommandSubmitter;
   readonly forwarding: Forwarding;
   readonly features: FeatureGate;
   readonly membership: Membership;
   readonly watches: Watches;
-  readonly pinnedRevisions: PinnedRevisions;
   readonly maintenance: MaintenanceService;
-  readonly ports: Ports;
-  readonly storeClock: StoreClock;
-  readonly clockCheck: ClockCheck;
-  /** The password hasher. Defaults to scrypt, run off the main thread. */
-  readonly passwords: Passwords | undefined;
-  readonly jwt: JwtTokens | undefined;
-  readonly tracer: Tracer | undefined;
-  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
-  readonly pendingInstall: () => Promise<void> | undefined;
-  /** See `KeyReadsOptions.expireKeys`. */
-  readonly expireKeys: () => Promise<void>;
-  /** Returns how often this process has stalled for longer than an election timeout. */
-  readonly stallCount: () => number;
-  readonly status: () => NodeStatus;
-  readonly lineage: LineageRecord;
-  /** Throws if the node is stopping, has failed or was removed. */
-  readonly checkOpen: () => void;
-  readonly space: CommandSubmitterOptions['space'];
+  readonly logPages: LogPages;
+  readonly repair: Repair;
   readonly onRemoved: () => void;
-  readonly answerRepair: (operation: PeerOperation, body: Uint8Array) => Promise<Uint8Array>;
 }
 
 export class KvService implements LocalService {
@@ -124,55 +89,41 @@ export class KvService implements LocalService {
   readonly #gate: AuthGate;
   readonly #submitter: CommandSubmitter;
   readonly #members: MembershipCalls;
+  readonly write: Service['write'];
   readonly range: Service['range'];
   readonly rangePage: Service['rangePage'];
+  readonly #replica: Replica;
   readonly #options: KvServiceOptions;
   readonly #reads: KeyReads;
   readonly quotas: NodeQuotaService;
   readonly upgrade: UpgradeService;
-  readonly #requestTimeoutMs: number;
-  #clusterId: string | undefined;
 
-  constructor(options: KvServiceOptions) {
+  constructor(replica: Replica, options: KvServiceOptions) {
+    this.#replica = replica;
     this.#options = options;
-    this.#requestTimeoutMs = options.config.node.requestTimeoutMs;
-    const { config, ports, passwords = new ScryptPasswords() } = options;
-    const gate = new AuthGate(options.stateMachine.auth, ports.clock);
-    const deadline = (call: CallOptions | undefined): number => this.#deadline(call);
-    const { electionTicks, tickMs } = config.raft;
-    const reads = new KeyReads({
-      ...options,
-      gate,
-      electionTimeoutMs: electionTicks * tickMs,
-      deadline,
-    });
-    const barrier = (): Promise<void> => reads.readBarrier();
+    const { config, ports, stateMachine } = replica;
+    const { jwt, passwords = new ScryptPasswords() } = replica.options;
+    const { gate, keyReads: reads, submitter, forwarding, features, membership } = options;
+    const { barrier } = reads;
     this.#gate = gate;
-    this.mayAccess = gate.mayAccess;
     this.#reads = reads;
-    const serviceOptions = {
-      ...options,
-      gate,
-      barrier,
-      deadline,
-    };
-    this.#members = new MembershipCalls(serviceOptions);
-    const ranges = new RangeReads(reads, options.stateMachine, ports, config.node);
+    this.#submitter = submitter;
+    this.write = submitter.submit.bind(submitter);
+    this.mayAccess = gate.mayAccess;
+    this.#members = new MembershipCalls(replica, { forwarding, membership, features, gate, barrier });
+    const ranges = new RangeReads(reads, stateMachine, ports, config.node);
     this.range = (request, call) => ranges.range(request, call);
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     const authWatches = new AuthWatches(gate, barrier);
     gate.auth.onChange = () => authWatches.endForbidden(options.watches.open);
-    if (options.jwt !== undefined) options.jwt.onKeysChanged = gate.auth.onChange;
-    const submitter = new CommandSubmitter({ ...serviceOptions, isSingleNode: () => reads.isSingleNode() });
-    this.#submitter = submitter;
-    this.leases = new NodeLeaseService(serviceOptions);
+    if (jwt !== undefined) jwt.onKeysChanged = gate.auth.onChange;
+    this.leases = new NodeLeaseService(replica, { forwarding, gate, barrier });
     this.quotas = new NodeQuotaService({
-      ...options,
+      stateMachine,
       gate,
       barrier: (call) => reads.readBarrier(call),
       submitter,
     });
-    const { features } = options;
     this.upgrade = {
       status: () => features.status(),
       finish: async (call) => {
@@ -182,10 +133,11 @@ export class KvService implements LocalService {
       },
     };
     this.auth = new NodeAuthService({
-      ...ports,
+      clock: ports.clock,
+      random: ports.random,
       gate,
       passwords,
-      jwt: options.jwt,
+      jwt,
       features,
       limits: config.limits,
       tokenTtlMs: config.node.tokenTtlMs,
@@ -194,20 +146,14 @@ export class KvService implements LocalService {
     });
   }
 
-  write(command: Uint8Array, options?: CallOptions, decoded?: Command): MaybePromise<CommandResult> {
-    return this.#submitter.submit(command, options, decoded);
-  }
-
   /** Handles a write forwarded by a peer. Never forwards it again. */
   writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
     if (trace === undefined) return this.#submitForwarded(command, { timeoutMs });
-    const { tracer, ports, raft } = this.#options;
-    const node = { tracer, clock: ports.clock, nodeId: raft.id };
-    return tracedWrite(node, trace, timeoutMs, (options) => this.#submitForwarded(command, options));
+    return tracedWrite(this.#replica, trace, timeoutMs, (options) => this.#submitForwarded(command, options));
   }
 
   #submitForwarded(command: Uint8Array, options: CallOptions): Promise<CommandResult> {
-    if (this.#options.raft.role !== 'leader') return Promise.reject(this.notLeader());
+    if (this.#replica.raft.role !== 'leader') return Promise.reject(this.notLeader());
     return this.#submitter.submitForwarded(command, options);
   }
 
@@ -228,7 +174,7 @@ export class KvService implements LocalService {
    * no later write.
    */
   async watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle> {
-    this.#options.checkOpen();
+    this.#replica.checkOpen();
     const check = (): void => this.#gate.checkKeys(options?.identity, request.start, request.end);
     if (this.#gate.auth.enabled) {
       await checkWithBarrierRetry(() => this.#reads.readBarrier(), check);
@@ -239,11 +185,11 @@ export class KvService implements LocalService {
   }
 
   status(): NodeStatus {
-    return this.#options.status();
+    return this.#replica.status();
   }
 
   knownMembers(): readonly Member[] {
-    return this.#options.raft.status().configuration.members;
+    return this.#replica.raft.status().configuration.members;
   }
 
   /** @deprecated Use `summary`. */
@@ -252,15 +198,11 @@ export class KvService implements LocalService {
   }
 
   summary(): NodeSummary {
-    const { raft, readyLoop, stateMachine, status, config, ports } = this.#options;
-    this.#clusterId ??= status().clusterId;
-    const electionMs = Math.max(
-      MIN_ELECTION_MS,
-      ELECTION_TIMEOUTS * config.raft.electionTicks * config.raft.tickMs,
-    );
+    const { raft, readyLoop, stateMachine, storage, ports } = this.#replica;
+    const electionMs = Math.max(MIN_ELECTION_MS, ELECTION_TIMEOUTS * this.#replica.electionTimeoutMs);
     return {
       nodeId: raft.id,
-      clusterId: this.#clusterId,
+      clusterId: storage.identity.clusterId,
       term: raft.term,
       leader: raft.leader,
       isElecting: raft.leader === 0 && ports.clock.monotonicMs() - readyLoop.leaderSeenMs < electionMs,
@@ -269,14 +211,14 @@ export class KvService implements LocalService {
   }
 
   lineage(): Lineage {
-    const { lineage, applier, config } = this.#options;
-    const known = lineage.at(applier);
+    const { applier, config, storage } = this.#replica;
+    const known = storage.lineage.at(applier);
     // Without fsync, a crash may take back the newest entries. Clients must not mistake that for a rollback.
     return config.storage.durability === 'fsync' ? known : termStarts(known);
   }
 
   clusterStatus(options?: CallOptions): Promise<NodeStatus[]> {
-    return this.#options.forwarding.clusterStatus(this.status(), this.#deadline(options));
+    return this.#options.forwarding.clusterStatus(this.status(), this.#replica.deadline(options));
   }
 
   members(options?: CallOptions): Promise<MembersResponse> {
@@ -325,7 +267,7 @@ export class KvService implements LocalService {
 
   async archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage> {
     await this.#authorizeLocally('archiveLog', options);
-    return this.#options.maintenance.logPages.page(request, (call) => this.#reads.readBarrier(call), options);
+    return this.#options.logPages.page(request, (call) => this.#reads.readBarrier(call), options);
   }
 
   /** Authorizes a call on node-local state. Needs no leader if the local permissions allow the call. */
@@ -350,7 +292,7 @@ export class KvService implements LocalService {
   }
 
   get traces(): boolean {
-    return this.#options.tracer !== undefined;
+    return this.#replica.tracer !== undefined;
   }
 
   removed(): void {
@@ -358,19 +300,15 @@ export class KvService implements LocalService {
   }
 
   answerRepair(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
-    return this.#options.answerRepair(operation, body);
+    return this.#options.repair.servePeer(operation, body);
   }
 
   notLeader(): KvError {
-    const { raft } = this.#options;
+    const { raft } = this.#replica;
     const leader = raft.status().configuration.members.find((member) => member.id === raft.leader);
     if (leader === undefined)
       return new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
     const details = { leader: leader.id, leaderAddress: leader.clientAddress };
     return new KvError('NOT_LEADER', `node ${leader.id} at ${leader.clientAddress} leads`, { details });
-  }
-
-  #deadline(options: CallOptions | undefined): number {
-    return this.#options.ports.clock.monotonicMs() + (options?.timeoutMs ?? this.#requestTimeoutMs);
   }
 }

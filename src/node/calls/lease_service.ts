@@ -3,15 +3,12 @@
  *
  * Invariant: a query sees everything that was committed before the call.
  */
+
 import { KvError } from '../../foundation/errors.ts';
-import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
-import type { Config } from '../../foundation/settings/config.ts';
 import { keyOfLeaseRow, leaseRows } from '../../kv/model/lease_rows.ts';
-import type { StateMachine } from '../../kv/state_machine.ts';
-import type { RaftCore } from '../../raft/types.ts';
 import type { CallOptions, LeaseService } from '../../service/service.ts';
-import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
 import type {
@@ -19,8 +16,7 @@ import type {
   LeasesResponse,
   LeaseTimeToLiveResponse,
 } from '../../wire/messages/messages.ts';
-import type { ReadyLoop } from '../replication/ready_loop.ts';
-import type { StoreClock } from '../replication/store_clock.ts';
+import type { Replica } from '../replication/replica.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 
@@ -28,36 +24,30 @@ const PAGE_KEYS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
 
 interface LeaseServiceOptions {
-  readonly config: Config;
-  readonly raft: RaftCore;
-  readonly readyLoop: ReadyLoop;
   readonly forwarding: Forwarding;
-  readonly engine: Engine;
-  readonly stateMachine: StateMachine;
-  readonly storeClock: StoreClock;
-  readonly ports: Ports;
   readonly gate: AuthGate;
   /** Read barrier: resolves when this node has applied everything committed before the call. */
   readonly barrier: () => Promise<void>;
-  readonly deadline: (options: CallOptions | undefined) => number;
-  /** Throws if the node is not accepting calls. */
-  readonly checkOpen: () => void;
 }
 
 export class NodeLeaseService implements LeaseService {
+  readonly #replica: Replica;
   readonly #options: LeaseServiceOptions;
   readonly #renewals: LeaseRenewals;
 
-  constructor(options: LeaseServiceOptions) {
+  constructor(replica: Replica, options: LeaseServiceOptions) {
+    this.#replica = replica;
     this.#options = options;
     this.#renewals = new LeaseRenewals({
-      ...options.ports,
+      clock: replica.clock,
+      timers: replica.timers,
       submit: (leases, deadlineMs) => this.#submit(leases, deadlineMs),
     });
   }
 
   async keepAlive(lease: bigint, options?: CallOptions): Promise<LeaseKeepAliveResponse> {
-    const { gate, barrier, checkOpen, deadline, stateMachine } = this.#options;
+    const { checkOpen, deadline, stateMachine } = this.#replica;
+    const { gate, barrier } = this.#options;
     checkOpen();
     checkLeaseId(lease);
     // Any authenticated user may renew a lease, because that changes no key.
@@ -71,12 +61,13 @@ export class NodeLeaseService implements LeaseService {
    * REQUIRES: this node is leader.
    */
   async renewAll(leases: readonly bigint[], timeoutMs: number): Promise<readonly number[]> {
-    this.#options.checkOpen();
-    return this.#renewals.renewAll(leases, this.#options.deadline({ timeoutMs }));
+    this.#replica.checkOpen();
+    return this.#renewals.renewAll(leases, this.#replica.deadline({ timeoutMs }));
   }
 
   async list(options?: CallOptions): Promise<LeasesResponse> {
-    const { gate, barrier, stateMachine } = this.#options;
+    const { stateMachine } = this.#replica;
+    const { gate, barrier } = this.#options;
     await barrier();
     if (gate.auth.enabled) gate.userOf(options?.identity);
     return { revision: stateMachine.revision, leases: stateMachine.leases.ids() };
@@ -84,7 +75,8 @@ export class NodeLeaseService implements LeaseService {
 
   /** @throws KvError REQUEST_TOO_LARGE if the lease's keys exceed the response size limit */
   async timeToLive(id: bigint, withKeys: boolean, options?: CallOptions): Promise<LeaseTimeToLiveResponse> {
-    const { gate, barrier, stateMachine, storeClock } = this.#options;
+    const { stateMachine, storeClock } = this.#replica;
+    const { gate, barrier } = this.#options;
     await barrier();
     if (gate.auth.enabled) gate.userOf(options?.identity);
     const { revision } = stateMachine;
@@ -99,7 +91,7 @@ export class NodeLeaseService implements LeaseService {
   }
 
   async #keysOf(id: bigint, revision: number): Promise<Uint8Array[]> {
-    const { engine, config } = this.#options;
+    const { engine, config } = this.#replica;
     const maxResponseBytes = config.limits.maxCommandBytes;
     const { start, end } = leaseRows(id);
     const keys: Uint8Array[] = [];
@@ -132,7 +124,8 @@ export class NodeLeaseService implements LeaseService {
   }
 
   async #submit(leases: readonly bigint[], deadlineMs: number): Promise<readonly number[]> {
-    const { raft, readyLoop, forwarding, stateMachine } = this.#options;
+    const { raft, readyLoop, stateMachine } = this.#replica;
+    const { forwarding } = this.#options;
     if (raft.role !== 'leader') return forwarding.leaseRenew(leases, deadlineMs);
     await readyLoop.propose(encodeCommand({ type: 'leaseRenew', leases }), deadlineMs);
     return leases.map((id) => stateMachine.leases.get(id)?.ttlMs ?? 0);

@@ -6,14 +6,11 @@
 
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
-import type { Clock, Timers } from '../../foundation/ports.ts';
-import type { Alarm, AlarmCommand, CommandResult, PlainCommand } from '../../kv/model/command.ts';
+import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { RaftCore } from '../../raft/types.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';
 import { throwIfFailed } from '../../service/service.ts';
-import type { Engine } from '../../storage/engine/engine_port.ts';
 import { sizeWithTrailer, withTrailer } from '../../storage/snapshot/portable_file.ts';
 import type { SnapshotClaim } from '../../storage/snapshot/snapshot_store.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
@@ -29,12 +26,10 @@ import { encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Applier } from '../replication/applier.ts';
-import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
-import type { Snapshots } from '../replication/snapshots.ts';
-import type { Waiters } from '../waiters.ts';
+import type { Replica } from '../replication/replica.ts';
+import type { CommandSubmitter } from './command_submitter.ts';
+import type { Forwarding } from './forwarding.ts';
 import { hashRange } from './reads/key_hash.ts';
-import type { ArchiveHold, LogPages } from './reads/log_pages.ts';
 
 const MAX_HASHES = 4;
 const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
@@ -45,42 +40,20 @@ const uintSchema = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
 const requestSchema = z.object({ revision: uintSchema, compactRevision: uintSchema });
 const hashSchema = requestSchema.extend({ hash: z.string().regex(/^[0-9a-f]{64}$/), versions: uintSchema });
 
-export interface MaintenanceOptions {
-  readonly engine: Engine;
-  readonly stateMachine: StateMachine;
-  readonly applier: Applier;
-  readonly waiters: Waiters;
-  readonly snapshots: Snapshots;
-  readonly raft: RaftCore;
+interface MaintenanceOptions {
   readonly rpc: PeerRpc;
-  readonly pinnedRevisions: PinnedRevisions;
-  readonly clock: Clock;
-  readonly timers: Timers;
-  readonly requestTimeoutMs: number;
-  readonly pendingInstall: () => Promise<void> | undefined;
-  readonly checkOpen: () => void;
-  readonly hold: ArchiveHold;
-  readonly logPages: LogPages;
-  readonly write: (command: Uint8Array, options?: CallOptions) => Promise<CommandResult>;
-  /** Submits a command under the cluster's identity, which needs no permissions. */
-  readonly writeAsCluster: (command: PlainCommand) => Promise<CommandResult>;
+  readonly forwarding: Forwarding;
+  readonly submitter: CommandSubmitter;
 }
 
 export class MaintenanceService {
+  readonly #replica: Replica;
   readonly #options: MaintenanceOptions;
   #activeHashes = 0;
 
-  constructor(options: MaintenanceOptions) {
+  constructor(replica: Replica, options: MaintenanceOptions) {
+    this.#replica = replica;
     this.#options = options;
-  }
-
-  /** Tracks log retention for continuous backups. */
-  get hold(): ArchiveHold {
-    return this.#options.hold;
-  }
-
-  get logPages(): LogPages {
-    return this.#options.logPages;
   }
 
   /**
@@ -88,9 +61,9 @@ export class MaintenanceService {
    * to flush
    */
   async compact(request: CompactRequest, options?: CallOptions): Promise<number> {
-    const { engine, applier } = this.#options;
+    const { engine, applier } = this.#replica;
     const command = encodeCommand({ type: 'compact', revision: request.revision });
-    const { revision } = throwIfFailed(await this.#options.write(command, options));
+    const { revision } = throwIfFailed(await this.#options.submitter.submit(command, options));
     if (request.physical) {
       await this.#until((store) => store.compactRevision >= request.revision, options);
       await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
@@ -103,7 +76,7 @@ export class MaintenanceService {
    * @throws KvError COMPACTED, FUTURE_REVISION, TIMEOUT, OVERLOADED, CORRUPT
    */
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {
-    const { stateMachine } = this.#options;
+    const { stateMachine } = this.#replica;
     if (request.revision > stateMachine.revision) {
       const message = `revision ${request.revision} does not exist yet; the store is at ${stateMachine.revision}`;
       throw new KvError('FUTURE_REVISION', message);
@@ -125,7 +98,7 @@ export class MaintenanceService {
   }
 
   async #hash(request: HashRequest, options: CallOptions | undefined): Promise<KeyHash> {
-    const { stateMachine, checkOpen } = this.#options;
+    const { engine, stateMachine, timers, pendingInstall, checkOpen } = this.#replica;
     const revision = request.revision === 0 ? stateMachine.revision : request.revision;
     const compactRevision = Math.max(request.compactRevision, stateMachine.compactRevision);
     if (
@@ -138,16 +111,17 @@ export class MaintenanceService {
     if (this.#activeHashes >= MAX_HASHES)
       throw new KvError('OVERLOADED', `${MAX_HASHES} hashes are being computed here already`);
     this.#activeHashes++;
-    const deadlineMs = this.#deadline(options, HASH_TIMEOUT_MS);
+    const deadlineMs = this.#replica.clock.monotonicMs() + (options?.timeoutMs ?? HASH_TIMEOUT_MS);
     const check = (): void => {
       checkOpen();
-      this.#options.pinnedRevisions.touch(compactRevision);
-      if (this.#options.clock.monotonicMs() >= deadlineMs)
+      this.#replica.pinnedRevisions.touch(compactRevision);
+      if (this.#replica.clock.monotonicMs() >= deadlineMs)
         throw new KvError('TIMEOUT', 'the hash could not be computed in time');
     };
     try {
       const range = { start: USER_SPACE_START, end: USER_SPACE_END, revision, compactRevision };
-      return { revision, compactRevision, ...(await hashRange({ ...this.#options, check }, range)) };
+      const hash = await hashRange({ engine, stateMachine, timers, pendingInstall, check }, range);
+      return { revision, compactRevision, ...hash };
     } finally {
       this.#activeHashes--;
     }
@@ -155,7 +129,7 @@ export class MaintenanceService {
 
   /** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT */
   async snapshot(): Promise<SnapshotStream> {
-    const { snapshots, applier, checkOpen } = this.#options;
+    const { snapshots, applier, checkOpen } = this.#replica;
     checkOpen();
     const { index, sizeBytes, state } = await snapshots.create(applier);
     const { revision } = decodeNodeState(state).kv;
@@ -172,7 +146,7 @@ export class MaintenanceService {
     claim: SnapshotClaim | undefined,
     sizeBytes: number,
   ): AsyncGenerator<Uint8Array, void, void> {
-    const { timers, checkOpen } = this.#options;
+    const { timers, checkOpen } = this.#replica;
     try {
       for (let at = 0; at < sizeBytes; ) {
         checkOpen();
@@ -196,7 +170,7 @@ export class MaintenanceService {
    * differ.
    */
   async clusterHash(options?: CallOptions): Promise<ClusterHash> {
-    const { raft, stateMachine } = this.#options;
+    const { raft, stateMachine } = this.#replica;
     const { revision, compactRevision } = stateMachine;
     // With compactRevision 0, each member would use its own compact revision.
     const request: HashRequest = { revision, compactRevision: Math.max(1, compactRevision) };
@@ -213,12 +187,15 @@ export class MaintenanceService {
 
   /** Like `changeAlarm`, but under the cluster's identity. */
   async changeAlarmAsCluster(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
-    return alarmsOf(await this.#options.writeAsCluster({ type: 'alarm', action, alarm }));
+    const { raft, readyLoop, deadline } = this.#replica;
+    const bytes = this.#replica.encodeAsCluster({ type: 'alarm', action, alarm });
+    if (raft.role === 'leader') return alarmsOf(await readyLoop.propose(bytes, deadline()));
+    return alarmsOf(await this.#options.forwarding.write(bytes, deadline()));
   }
 
   /** Returns the alarms from local state, without a read barrier. */
   alarms(): AlarmsResponse {
-    const { alarms, revision } = this.#options.stateMachine;
+    const { alarms, revision } = this.#replica.stateMachine;
     return { revision, alarms: alarms.list };
   }
 
@@ -231,11 +208,14 @@ export class MaintenanceService {
     alarm: Alarm,
     options?: CallOptions,
   ): Promise<AlarmsResponse> {
-    return alarmsOf(await this.#options.write(encodeCommand({ type: 'alarm', action, alarm }), options));
+    return alarmsOf(
+      await this.#options.submitter.submit(encodeCommand({ type: 'alarm', action, alarm }), options),
+    );
   }
 
   async #hashOf(id: number, request: HashRequest, timeoutMs: number): Promise<MemberHash> {
-    const { raft, rpc } = this.#options;
+    const { raft } = this.#replica;
+    const { rpc } = this.#options;
     try {
       const hash =
         id === raft.id
@@ -249,13 +229,9 @@ export class MaintenanceService {
   }
 
   #until(test: (store: StateMachine) => boolean, options: CallOptions | undefined): Promise<void> {
-    const { waiters, stateMachine, requestTimeoutMs } = this.#options;
+    const { waiters, stateMachine, deadline } = this.#replica;
     const timeoutError = (): KvError => new KvError('TIMEOUT', 'this node has not come so far in time');
-    return waiters.until(() => test(stateMachine), this.#deadline(options, requestTimeoutMs), timeoutError);
-  }
-
-  #deadline(options: CallOptions | undefined, defaultMs: number): number {
-    return this.#options.clock.monotonicMs() + (options?.timeoutMs ?? defaultMs);
+    return waiters.until(() => test(stateMachine), deadline(options), timeoutError);
   }
 }
 

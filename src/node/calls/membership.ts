@@ -5,11 +5,11 @@
  * reports the outcome.
  * `Membership` requires that this node is leader. `MembershipCalls` forwards the calls of other nodes to it.
  */
+
 import { isLoopback, isPeerAddress, isWildcard, resolveWildcard } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
-import type { Clock } from '../../foundation/ports.ts';
 import { isAddress } from '../../foundation/settings/config.ts';
-import type { ConfigurationChange, Member, NodeId, ProposeResult, RaftCore } from '../../raft/types.ts';
+import type { ConfigurationChange, Member, NodeId, ProposeResult } from '../../raft/types.ts';
 import type { AdministrationCall } from '../../service/calls.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, MemberAddresses } from '../../service/service.ts';
@@ -20,35 +20,26 @@ import type {
   MembersResponse,
 } from '../../wire/messages/messages.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { FeatureGate } from '../upgrade/feature_gate.ts';
-import type { Waiters } from '../waiters.ts';
+import type { Replica } from '../replication/replica.ts';
 import { type AuthGate, resolveAdminIdentity } from './auth/auth_gate.ts';
+import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 
 /** Longer than an election timeout, within which Raft completes or aborts a transfer. */
 const TRANSFER_ATTEMPT_MS = 2_000;
 
-interface MembershipOptions {
-  readonly raft: RaftCore;
-  readonly applier: Applier;
-  readonly waiters: Waiters;
-  readonly clock: Clock;
-  readonly clusterId: string;
-  /** Wakes the ready loop to process a proposal. */
-  readonly schedule: () => void;
-}
-
 export class Membership {
-  readonly #options: MembershipOptions;
+  readonly #replica: Replica;
   /** Scores a voter as the next leader when the caller specifies no target (leader_placement.ts). */
   rankSuccessor: (id: NodeId) => number = () => 0;
 
-  constructor(options: MembershipOptions) {
-    this.#options = options;
+  constructor(replica: Replica) {
+    this.#replica = replica;
   }
 
   members(): MembersResponse {
-    const { raft, clusterId } = this.#options;
+    const { raft } = this.#replica;
+    const { clusterId } = this.#replica.storage.identity;
     const { configuration, progress, lastIndex } = raft.status();
     const matches = new Map(progress.map((peer) => [peer.id, peer.match]));
     const members = configuration.members.map(
@@ -93,7 +84,7 @@ export class Membership {
    * a second member could not connect to that.
    */
   async #resolveOwnWildcard(host: string | undefined, deadlineMs: number): Promise<void> {
-    const { raft } = this.#options;
+    const { raft } = this.#replica;
     const own = raft.status().configuration.members.find(({ id }) => id === raft.id);
     if (own === undefined || !(isWildcard(own.peerAddress) || isWildcard(own.clientAddress))) return;
     const peerAddress = resolveWildcard(own.peerAddress, host);
@@ -112,7 +103,7 @@ export class Membership {
    * learners do not vote.
    */
   #pendingLearner(peerAddress: string): Member | undefined {
-    const { learners, members } = this.#options.applier.appliedConfiguration;
+    const { learners, members } = this.#replica.applier.appliedConfiguration;
     const member = members.find((one) => one.peerAddress === peerAddress);
     if (member === undefined || !learners.includes(member.id)) return undefined;
     const { matchIndex } = this.members().members.find(({ id }) => id === member.id) ?? {};
@@ -142,7 +133,7 @@ export class Membership {
 
   /** Changes a member's advertised addresses. */
   async update(id: NodeId, addresses: MemberAddresses, deadlineMs: number): Promise<MembersResponse> {
-    const { members } = this.#options.applier.appliedConfiguration;
+    const { members } = this.#replica.applier.appliedConfiguration;
     const member = members.find((one) => one.id === id);
     if (member === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
     const peerAddress = addresses.peerAddress ?? member.peerAddress;
@@ -170,7 +161,7 @@ export class Membership {
    */
   async replace(id: NodeId, by: NodeId, deadlineMs: number): Promise<void> {
     const change: ConfigurationChange = { type: 'replace', id, by };
-    const result = this.#options.raft.proposeConfiguration(change);
+    const result = this.#replica.raft.proposeConfiguration(change);
     if (!result.ok) throw changeRefusal(result);
     await this.#awaitApplied(change, result.index, deadlineMs);
   }
@@ -180,7 +171,7 @@ export class Membership {
    * ties by match index.
    */
   async moveLeader(to: NodeId, deadlineMs: number): Promise<NodeId> {
-    const { raft, waiters, clock, schedule } = this.#options;
+    const { raft, waiters, clock } = this.#replica;
     const target = to === 0 ? this.#bestSuccessor() : to;
     if (target === raft.id) return raft.id;
     const moved = (): boolean => raft.leader !== raft.id && raft.leader !== 0;
@@ -194,7 +185,7 @@ export class Membership {
           `node ${target} is not a voter of this cluster that could lead`,
         );
       }
-      schedule();
+      this.#replica.readyLoop.schedule();
       // Raft aborts a transfer after an election timeout, so retry until the deadline.
       const attemptMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
       try {
@@ -210,7 +201,7 @@ export class Membership {
   }
 
   #bestSuccessor(): NodeId {
-    const { raft } = this.#options;
+    const { raft } = this.#replica;
     const { configuration, progress } = raft.status();
     const voters = progress.filter((peer) => configuration.voters.includes(peer.id) && peer.recentlyActive);
     const rank = this.rankSuccessor;
@@ -221,7 +212,7 @@ export class Membership {
 
   /** Proposes a change and waits until it has been applied here and the configuration is no longer joint. */
   async #change(change: ConfigurationChange, deadlineMs: number): Promise<void> {
-    const { raft, applier, waiters } = this.#options;
+    const { raft, applier, waiters } = this.#replica;
     let result = raft.proposeConfiguration(change);
     while (!result.ok && result.reason === 'changeInProgress') {
       // Another change, or the first entry of a new leader, has to be applied first.
@@ -239,8 +230,8 @@ export class Membership {
   }
 
   async #awaitApplied(change: ConfigurationChange, index: number, deadlineMs: number): Promise<void> {
-    const { applier, waiters, schedule } = this.#options;
-    schedule();
+    const { applier, waiters } = this.#replica;
+    this.#replica.readyLoop.schedule();
     await waiters.until(
       () => applier.appliedIndex >= index && applier.appliedConfiguration.votersOutgoing.length === 0,
       deadlineMs,
@@ -311,28 +302,27 @@ function changeRefusal(result: Extract<ProposeResult, { ok: false }>): KvError {
 }
 
 interface MembershipCallsOptions {
-  readonly raft: RaftCore;
   readonly forwarding: Forwarding;
   readonly membership: Membership;
   readonly features: Pick<FeatureGate, 'require'>;
   readonly gate: AuthGate;
   readonly barrier: () => Promise<void>;
-  readonly deadline: (options: CallOptions | undefined) => number;
-  /** Throws if the node is not accepting calls. */
-  readonly checkOpen: () => void;
 }
 
 /** Authorizes membership calls, then runs them locally on the leader or forwards them to it. */
 export class MembershipCalls {
+  readonly #replica: Replica;
   readonly #options: MembershipCallsOptions;
 
-  constructor(options: MembershipCallsOptions) {
+  constructor(replica: Replica, options: MembershipCallsOptions) {
+    this.#replica = replica;
     this.#options = options;
   }
 
   /** Lists the members. Needs no permission, because clients use it to discover nodes. */
   async members(options: CallOptions | undefined): Promise<MembersResponse> {
-    const { raft, forwarding, membership, checkOpen, deadline } = this.#options;
+    const { raft, checkOpen, deadline } = this.#replica;
+    const { forwarding, membership } = this.#options;
     checkOpen();
     const deadlineMs = deadline(options);
     const members = raft.role === 'leader' ? membership.members() : await forwarding.members(deadlineMs);
@@ -392,7 +382,8 @@ export class MembershipCalls {
     deadlineMs: number,
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
-    const { raft, forwarding } = this.#options;
+    const { raft } = this.#replica;
+    const { forwarding } = this.#options;
     const local = raft.status().configuration;
     // This node may not have heard of a new member yet.
     const { members } = id > local.lastId ? await forwarding.members(deadlineMs) : local;
@@ -448,7 +439,8 @@ export class MembershipCalls {
     forward: (deadlineMs: number, identity: Identity | undefined) => Promise<T>,
     runLocally: (deadlineMs: number) => Promise<T>,
   ): Promise<T> {
-    const { raft, gate, barrier, deadline, checkOpen } = this.#options;
+    const { raft, deadline, checkOpen } = this.#replica;
+    const { gate, barrier } = this.#options;
     checkOpen();
     const deadlineMs = deadline(options);
     const check = (): void => gate.checkCall(options?.identity, call);

@@ -2,21 +2,17 @@
  * Wires together the checks that a member still is what its peers take it for: its epochs (start_check.ts),
  * its lineage (fork_check.ts) and its keys (hash_check.ts). Each can stop the node with MEMBER_STATE_LOST.
  */
+
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT, FRAME_TIME } from '../../wire/peer_codec.ts';
 import type { EpochRecord } from '../directory/epoch_record.ts';
-import type { NodeStorage } from '../directory/node_storage.ts';
-import type { NodeOptions } from '../node_options.ts';
+import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { StatusResponders } from '../peers/status_queries.ts';
-import type { ReplicationParts } from '../replication/replication_parts.ts';
+import type { Replica } from '../replication/replica.ts';
 import { ForkCheck } from './fork_check.ts';
 import { HashCheck, type HashCheckOptions } from './hash_check.ts';
 import { StartCheck } from './start_check.ts';
-
-type Wiring = Pick<HashCheckOptions, 'rpc' | 'pendingInstall' | 'check' | 'raiseAlarm'> & {
-  readonly record: EpochRecord;
-};
 
 export class MemberChecks {
   readonly start: StartCheck;
@@ -25,14 +21,21 @@ export class MemberChecks {
   /** The peer queries that the checks respond to. */
   readonly responders: StatusResponders;
 
-  constructor(options: NodeOptions, storage: NodeStorage, replication: ReplicationParts, wiring: Wiring) {
-    const { config, ports, logger, path } = options;
-    const { raft, applier, waiters, readyLoop } = replication;
-    const { engine, stateMachine, lineage } = storage;
-    const shared = { ...wiring, ...ports, raft, applier, logger };
+  constructor(
+    replica: Replica,
+    rpc: PeerRpc,
+    record: EpochRecord,
+    raiseAlarm: HashCheckOptions['raiseAlarm'],
+  ) {
+    const { config, ports, clock, timers, logger, engine, stateMachine, raft, applier, readyLoop } = replica;
     this.start = new StartCheck({
-      ...shared,
-      path,
+      record,
+      raft,
+      rpc,
+      timers,
+      random: ports.random,
+      logger,
+      path: replica.options.path,
       keepsAcknowledged: config.storage.durability === 'fsync',
       bootstrapsWithMajority: config.membership.bootstrapWithMajority,
       isForked: (peer) => this.forks.isForked(peer),
@@ -40,16 +43,24 @@ export class MemberChecks {
         raft.followerLostEntries(id, lastIndex);
         readyLoop.scheduleIfNeeded();
       },
-      onFailure: (error) => readyLoop.fail(error),
+      onFailure: replica.fail,
     });
     const stop = (problem: string, remedy?: string): void => this.start.stopForGood(problem, remedy);
-    this.forks = new ForkCheck({ ...shared, record: lineage, stop });
+    this.forks = new ForkCheck({ record: replica.storage.lineage, raft, applier, rpc, clock, logger, stop });
     this.hashes = new HashCheck({
-      ...shared,
+      raft,
+      applier,
+      rpc,
+      clock,
+      timers,
+      logger,
+      raiseAlarm,
       engine,
       stateMachine,
-      waiters,
-      warnings: new BoundedWarnings(logger, ports.clock),
+      waiters: replica.waiters,
+      pendingInstall: replica.pendingInstall,
+      check: replica.checkOpen,
+      warnings: new BoundedWarnings(logger, clock),
       intervalMs: config.node.rangeHashIntervalMs,
       stop,
     });

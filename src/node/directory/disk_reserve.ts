@@ -65,8 +65,8 @@ export interface DiskReserveOptions {
   readonly neededBytes: () => number;
   /** Returns the space that running compactions use temporarily. */
   readonly compactionTempBytes: () => number;
-  /** Returns the cumulative bytes written. */
-  readonly writtenBytes: () => number;
+  /** Counts the cumulative bytes written. */
+  readonly applier: { readonly appliedBytes: number };
   /** Throttles writes as space runs low, and blocks them while a measurement is overdue. */
   readonly gate: SpaceGate;
   /** Whether a log write or a flush has run out of space. */
@@ -95,7 +95,7 @@ export class DiskReserve {
   #writableBytes = Number.POSITIVE_INFINITY;
   /** Free disk space, as last measured. */
   freeBytes: number | undefined;
-  /** The `writtenBytes` thresholds for starting the next measurement and for blocking writes on it. */
+  /** The `appliedBytes` thresholds for starting the next measurement and for blocking writes on it. */
   #measureAtBytes = 0;
   #holdAtBytes = MAX_UNMEASURED_BYTES;
 
@@ -108,7 +108,7 @@ export class DiskReserve {
    * measurements.
    */
   get released(): boolean {
-    const writtenBytes = this.#options.writtenBytes();
+    const writtenBytes = this.#options.applier.appliedBytes;
     if (writtenBytes >= this.#measureAtBytes) {
       this.#measureAtBytes = Number.POSITIVE_INFINITY;
       this.run();
@@ -163,8 +163,8 @@ export class DiskReserve {
   }
 
   async #measure(): Promise<void> {
-    const { disk, path, compactionTempBytes, writtenBytes, gate } = this.#options;
-    const before = writtenBytes();
+    const { disk, path, compactionTempBytes, applier, gate } = this.#options;
+    const before = applier.appliedBytes;
     const left = await disk.spaceLeftBytes(path);
     this.freeBytes = left;
     const neededBytes = this.#options.neededBytes();

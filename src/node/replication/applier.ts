@@ -9,6 +9,7 @@
  * - Entries are applied in index order with no gap.
  * - An entry cannot be skipped, so corrupt data pauses the applier and any other failure stops the node.
  */
+
 import { isCorruptionError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
@@ -31,6 +32,9 @@ import type {
 } from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
+import type { LineageRecord } from '../directory/lineage_record.ts';
+import type { NodeStorage } from '../directory/node_storage.ts';
+import { encodeNodeState } from '../node_state.ts';
 import type { Proposals } from './proposals.ts';
 
 const SLICE_MS = 10;
@@ -41,29 +45,35 @@ const APPLY_BOUNDS = exponentialBounds(0.0001, 4, 7);
 /** The commands of an entry that local callers wait for, in order. Empty if another node proposed it. */
 type Proposed = ReturnType<Proposals['commandsOf']>;
 
+/** What the applier reports to the node. */
+export interface ApplyListener {
+  configurationApplied(configuration: Configuration, before: Configuration): void;
+  /** Corrupt data was found. If it `blocksApply`, the applier pauses until `resume` gets a snapshot. */
+  damaged(error: unknown, blocksApply: boolean): void;
+}
+
 interface ApplierOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
+  readonly storage: Pick<NodeStorage, 'appliedIndex' | 'appliedTerm' | 'appliedConfiguration'> & {
+    readonly lineage: Pick<LineageRecord, 'beginTerm'>;
+  };
   readonly proposals: Proposals;
   readonly clock: Clock;
   readonly timers: Timers;
-  readonly appliedIndex: number;
-  readonly appliedTerm: number;
-  readonly appliedConfiguration: Configuration;
-  /** Serializes the node state that is stored with a flush (node_state.ts). */
-  readonly captureState: (configuration: Configuration) => Uint8Array;
+  readonly listener: ApplyListener;
+}
+
+/** The ready loop (ready_loop.ts), which owns the applier. */
+interface Loop {
   /** Called with the new applied index after each batch of entries. */
-  readonly onApplied: (index: number) => void;
-  readonly onConfiguration: (configuration: Configuration, before: Configuration) => void;
-  /** Called with the no-op entry that opens a term, before the applied index advances to it. */
-  readonly onTerm: (entry: Entry) => void;
-  readonly onFailure: (error: unknown) => void;
-  /** Called when the applier pauses on corrupt data. Call `resume` with a snapshot's position to continue. */
-  readonly onDamage: (error: unknown) => void;
+  onApplied(index: number): void;
+  fail(error: unknown): void;
 }
 
 export class Applier {
   readonly #options: ApplierOptions;
+  readonly #loop: Loop;
   #queue: Entry[] = [];
   #head = 0;
   #backlogBytes = 0;
@@ -76,17 +86,16 @@ export class Applier {
   #index: number;
   #term: number;
   #configuration: Configuration;
-  readonly #capture: () => Uint8Array;
   #idleWaiters: (() => void)[] = [];
   /** The duration of each synchronously applied batch of entries. */
   readonly runSeconds = new Histogram(APPLY_BOUNDS);
 
-  constructor(options: ApplierOptions) {
+  constructor(options: ApplierOptions, loop: Loop) {
     this.#options = options;
-    this.#index = options.appliedIndex;
-    this.#term = options.appliedTerm;
-    this.#configuration = options.appliedConfiguration;
-    this.#capture = () => options.captureState(this.#configuration);
+    this.#loop = loop;
+    this.#index = options.storage.appliedIndex;
+    this.#term = options.storage.appliedTerm;
+    this.#configuration = options.storage.appliedConfiguration;
   }
 
   get appliedIndex(): number {
@@ -106,10 +115,10 @@ export class Applier {
   get appliedBytes(): number {
     return this.#appliedBytes;
   }
-  /** A function that serializes the node state as of the applied index. */
-  get capture(): () => Uint8Array {
-    return this.#capture;
-  }
+
+  /** Serializes the node state as of the applied index (node_state.ts). */
+  readonly capture = (): Uint8Array =>
+    encodeNodeState({ configuration: this.#configuration, kv: this.#options.stateMachine.captureState() });
 
   enqueue(entries: readonly Entry[]): void {
     for (const entry of entries) {
@@ -170,7 +179,7 @@ export class Applier {
       this.#term = snapshot.term;
       this.#configuration = snapshot.configuration;
       // Notify now: if the queue is empty, waiters for this index would otherwise block until the next entry.
-      this.#options.onApplied(snapshot.index);
+      this.#loop.onApplied(snapshot.index);
     }
     this.#paused = false;
     if (!this.#busy) this.#run();
@@ -196,18 +205,18 @@ export class Applier {
     }
     if (this.#index !== before)
       this.runSeconds.observe((this.#options.clock.monotonicMs() - startedMs) / 1_000);
-    if (this.#index !== before || this.#dropped !== dropped) this.#options.onApplied(this.#index);
+    if (this.#index !== before || this.#dropped !== dropped) this.#loop.onApplied(this.#index);
   }
 
   /** Pauses on corrupt data, which peers may be able to repair. Any other error stops the node. */
   #handleApplyError(error: unknown): void {
     if (isCorruptionError(error)) {
       this.#paused = true;
-      this.#options.onDamage(error);
+      this.#options.listener.damaged(error, true);
       return;
     }
     this.#failed = true;
-    this.#options.onFailure(error);
+    this.#loop.fail(error);
   }
 
   #applySlice(): void {
@@ -243,7 +252,7 @@ export class Applier {
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
         // `#applyQueued` may have advanced the index inside the promise. Report it now: `#run` reports only
         // its own progress.
-        this.#options.onApplied(this.#index);
+        this.#loop.onApplied(this.#index);
         this.#run();
       },
       (error) => {
@@ -263,13 +272,13 @@ export class Applier {
 
   /** Applies the entry at the head of the queue, and settles the callers that wait for it. */
   #applyQueued(entry: Entry): void {
-    const { proposals, onConfiguration } = this.#options;
+    const { proposals, listener } = this.#options;
     this.#shift(entry);
     const before = this.#configuration;
     const expected = proposals.hasWaiters(entry.index, entry.term);
     const results = this.#apply(entry, proposals.commandsOf(entry));
     if (expected) proposals.resolveApplied(entry.index, results);
-    if (entry.kind === ENTRY_CONFIGURATION) onConfiguration(this.#configuration, before);
+    if (entry.kind === ENTRY_CONFIGURATION) listener.configurationApplied(this.#configuration, before);
   }
 
   /** Applies one entry and returns the results of its commands. Every entry passes through here. */
@@ -288,11 +297,11 @@ export class Applier {
         if (i < results.length) results[i] = result;
       }
     } else if (kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(data);
-    else if (kind === ENTRY_NOOP) this.#options.onTerm(entry);
+    else if (kind === ENTRY_NOOP) this.#options.storage.lineage.beginTerm(entry, this);
     this.#index = index;
     this.#term = term;
     this.#appliedBytes += data.length;
-    engine.afterEntry(index, term, this.#capture);
+    engine.afterEntry(index, term, this.capture);
     return results;
   }
 

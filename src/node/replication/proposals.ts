@@ -10,15 +10,18 @@
  * - Every waiter is settled exactly once.
  * - Queued and in-flight bytes stay below `maxPendingBytes`.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
-import type { Entry, ProposeResult } from '../../raft/types.ts';
+import type { Entry, ProposeResult, RaftCore } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
 import { type Acknowledgement, stageTimes, type WriteStages } from '../../service/write_stages.ts';
 import { dependsOnLimits, EntryBuilder, encodeLimits } from '../../wire/commands/entry_codec.ts';
+import type { Health } from '../health.ts';
 import { STOPPING } from '../stop_reason.ts';
 
 interface Waiter {
@@ -54,17 +57,9 @@ interface ProposalsOptions {
   readonly maxPendingBytes: number;
   /** Encoded into each entry that contains a command which depends on these limits. */
   readonly limits: StateMachineLimits;
-  /** Puts entries into the Raft log. */
-  readonly propose: (entries: readonly Uint8Array[]) => ProposeResult;
-  /** Returns whether the log can take this many bytes without allocating disk space. */
-  readonly hasCapacity: (bytes: number) => boolean;
-  /**
-   * Returns true while the engine stalls writes or the log is still allocating space for this many bytes.
-   * Commands stay queued meanwhile.
-   */
-  readonly isStalled: (bytes: number) => boolean;
-  /** Reads the monotonic clock. */
-  readonly nowMs: () => number;
+  readonly raft: Pick<RaftCore, 'propose'>;
+  readonly health: Pick<Health, 'hasSpace' | 'isStalled'>;
+  readonly clock: Clock;
   readonly slowWrites: SlowWrites;
 }
 
@@ -129,7 +124,7 @@ export class Proposals {
       );
     }
     this.#queuedBytes += command.length;
-    if (this.#turnMs === 0) this.#turnMs = this.#options.nowMs();
+    if (this.#turnMs === 0) this.#turnMs = this.#options.clock.monotonicMs();
     const queuedMs = this.#turnMs;
     if (call?.request?.span !== undefined) this.#tracedQueued = true;
     const kept = call?.borrowed === true ? undefined : decoded;
@@ -150,7 +145,7 @@ export class Proposals {
   /** Waits for the result of a single-command entry that is already logged and committed. */
   resultOf({ index, term, data }: Entry, deadlineMs: number): Promise<CommandResult> {
     const bytes = data.length;
-    const nowMs = this.#options.nowMs();
+    const nowMs = this.#options.clock.monotonicMs();
     return new Promise((resolve, reject) => {
       const command = NO_COMMAND;
       const waiters = [
@@ -181,7 +176,7 @@ export class Proposals {
    */
   flush(timeMs: number): void {
     this.#turnMs = 0;
-    if (this.#queue.length === 0 || this.#options.isStalled(this.#queuedBytes)) return;
+    if (this.#queue.length === 0 || this.#options.health.isStalled(this.#queuedBytes)) return;
     const queue = this.#queue;
     this.#queue = [];
     this.#queuedBytes = 0;
@@ -195,7 +190,7 @@ export class Proposals {
    * left over.
    */
   #proposeBatch(queue: Waiter[], from: number, timeMs: number): number {
-    const { maxEntryBytes, hasCapacity, propose } = this.#options;
+    const { maxEntryBytes, health, raft } = this.#options;
     let to = from;
     let bytes = 0;
     let hasLimits = false;
@@ -211,14 +206,14 @@ export class Proposals {
     } while (to < queue.length && bytes + queue[to]!.command.length <= maxEntryBytes);
     const waiters = from === 0 && to === queue.length ? queue : queue.slice(from, to);
     const entry = this.#builder.finish(timeMs);
-    if (!hasCapacity(entry.length)) {
+    if (!health.hasSpace(entry.length)) {
       this.#rejectAll(
         waiters,
         new KvError('NO_SPACE', 'the disk is full: no writes until there is room; reads go on'),
       );
       return to;
     }
-    const result = propose([entry]);
+    const result = raft.propose([entry]);
     if (!result.ok) {
       this.#rejectAll(waiters, proposeError(result));
       return to;
@@ -228,7 +223,7 @@ export class Proposals {
       term: result.term,
       waiters,
       bytes,
-      proposedMs: this.#options.nowMs(),
+      proposedMs: this.#options.clock.monotonicMs(),
       loggedMs: 0,
       committedMs: 0,
       acknowledged: this.#tracedQueued ? [] : undefined,
@@ -241,7 +236,7 @@ export class Proposals {
   /** Records the time at which these entries became durable in the local log. */
   noteLogged(entries: readonly Entry[]): void {
     if (this.#inFlight.size === 0) return;
-    const nowMs = this.#options.nowMs();
+    const nowMs = this.#options.clock.monotonicMs();
     for (const { index } of entries) {
       const batch = this.#inFlight.get(index);
       if (batch !== undefined) batch.loggedMs = nowMs;
@@ -251,7 +246,7 @@ export class Proposals {
   /** Records, for tracing, that a peer has acknowledged all entries up to `index`. */
   acknowledged(node: number, index: number): void {
     if (this.#tracedBatches === 0) return;
-    const atMs = this.#options.nowMs();
+    const atMs = this.#options.clock.monotonicMs();
     for (const [at, { acknowledged }] of this.#inFlight)
       if (at <= index && acknowledged !== undefined && !acknowledged.some((one) => one.node === node))
         acknowledged.push({ node, atMs });
@@ -260,7 +255,7 @@ export class Proposals {
   /** Records the time at which these entries were committed. */
   noteCommitted(entries: readonly Entry[]): void {
     if (this.#inFlight.size === 0) return;
-    const nowMs = this.#options.nowMs();
+    const nowMs = this.#options.clock.monotonicMs();
     for (const { index } of entries) {
       const batch = this.#inFlight.get(index);
       if (batch !== undefined) batch.committedMs = nowMs;
@@ -296,7 +291,7 @@ export class Proposals {
     this.#removeBatch(index, batch);
     const { waiters } = batch;
     this.committed += waiters.length;
-    const nowMs = this.#options.nowMs();
+    const nowMs = this.#options.clock.monotonicMs();
     for (let i = 0; i < waiters.length; i++) {
       const waiter = waiters[i]!;
       if (!waiter.overdue) this.#reportTimings(waiter, nowMs, nowMs, batch, index);

@@ -7,13 +7,15 @@
  * Invariants (the contract of `Ready`, raft/types.ts):
  * - Entries and hard state are logged in order. Messages that depend on them wait until they are durable.
  * - Committed entries reach the applier in order.
- * - A log or apply failure stops the loop: `onFailure` is called once, and nothing more is sent, appended or
- *   applied.
+ * - A log or apply failure stops the loop: `listener.failed` is called once, and nothing more is sent,
+ *   appended or applied.
  */
+
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
+import type { StateMachine } from '../../kv/state_machine.ts';
 import { wasRemoved } from '../../raft/configuration.ts';
 import {
   type Configuration,
@@ -28,9 +30,11 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { RAFT_PREFIX } from '../../wire/peer_codec.ts';
 import { decodeMessage, encodeMessage } from '../../wire/raft_codec.ts';
+import type { NodeStorage } from '../directory/node_storage.ts';
 import type { NodeState } from '../node_state.ts';
 import { asStorageError, withFileDetails } from '../stop_reason.ts';
-import type { Applier } from './applier.ts';
+import type { Waiters } from '../waiters.ts';
+import { Applier, type ApplyListener } from './applier.ts';
 import type { Proposals } from './proposals.ts';
 import type { ReadBarrier } from './read_barrier.ts';
 import type { Snapshots } from './snapshots.ts';
@@ -53,12 +57,22 @@ const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
 /** An upper bound on the size of a log record excluding its data. */
 const RECORD_OVERHEAD_BYTES = 64;
 
+/** What the ready loop and its applier report to the node. */
+export interface LoopListener extends ApplyListener {
+  roleChanged(): void;
+  /** Called just before the state machine is restored from a snapshot. */
+  beforeRestore(): void;
+  failed(error: KvError): void;
+}
+
 interface ReadyLoopOptions {
   readonly raft: RaftCore;
   readonly log: SegmentedLog;
   readonly engine: Engine;
   readonly transport: Transport;
-  readonly applier: Applier;
+  readonly storage: NodeStorage;
+  readonly stateMachine: StateMachine;
+  readonly waiters: Waiters;
   readonly proposals: Proposals;
   readonly reads: ReadBarrier;
   readonly snapshots: Snapshots;
@@ -70,12 +84,11 @@ interface ReadyLoopOptions {
    * polling I/O (largest batches).
    */
   readonly batching: 'turn' | 'io';
-  readonly restore: (state: NodeState) => void;
-  readonly onRoleChange: () => void;
-  readonly onFailure: (error: KvError) => void;
+  readonly listener: LoopListener;
 }
 
 export class ReadyLoop {
+  readonly applier: Applier;
   readonly outbox: RaftOutbox;
   readonly #options: ReadyLoopOptions;
   readonly #raft: RaftCore;
@@ -102,6 +115,7 @@ export class ReadyLoop {
   constructor(options: ReadyLoopOptions) {
     this.#options = options;
     this.#raft = options.raft;
+    this.applier = new Applier(options, this);
     this.outbox = new RaftOutbox((message) => this.#transmit(message), options.clock, options.timers);
     this.#lastTickMs = options.clock.monotonicMs();
     this.syncPeers(this.#raft.status().configuration);
@@ -192,8 +206,8 @@ export class ReadyLoop {
    */
   #mustDrop(message: Message): boolean {
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
-    const { snapshots, applier, log } = this.#options;
-    if (snapshots.installing || applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
+    const { snapshots, log } = this.#options;
+    if (snapshots.installing || this.applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
     let bytes = 0;
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
     return !log.hasSpace(bytes);
@@ -233,7 +247,7 @@ export class ReadyLoop {
   };
 
   readonly #processPending = (): void => {
-    const { proposals, reads, storeClock, transport } = this.#options;
+    const { proposals, reads, storeClock } = this.#options;
     if (proposals.queued && this.#raft.role === 'leader') {
       proposals.flush(storeClock.nowMs());
       if (proposals.queued) this.#scheduleWhenWritable();
@@ -245,9 +259,13 @@ export class ReadyLoop {
       reads.poll();
       while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
     }
-    transport.flush();
+    this.#flushTransport();
     this.#checkRoleChange();
   };
+
+  #flushTransport(): void {
+    if (this.#knownPeers.size > 0 || this.#unlistedPeers.size > 0) this.#options.transport.flush();
+  }
 
   /** Schedules a turn once the engine has caught up with its flushes or the log has allocated space. */
   #scheduleWhenWritable(): void {
@@ -265,10 +283,11 @@ export class ReadyLoop {
   }
 
   #process(ready: Ready): void {
-    const { snapshots, applier, reads, proposals } = this.#options;
+    const { snapshots, reads, proposals } = this.#options;
+    const { applier } = this;
     this.outbox.sendReady(ready);
     // Send before appending, so that followers write the entries in parallel with the leader.
-    if (ready.entries.length > 0) this.#options.transport.flush();
+    if (ready.entries.length > 0) this.#flushTransport();
     this.#append(ready);
     if (ready.snapshotWanted > 0) snapshots.createInBackground(applier);
     if (ready.snapshotChunks.length > 0) {
@@ -333,11 +352,13 @@ export class ReadyLoop {
     this.#options.log.releaseCached(Math.min(index, this.#raft.replicatedIndex));
     this.#options.reads.onApplied(index);
     this.scheduleIfNeeded();
+    this.#options.waiters.check();
   }
 
   /** Restores the state machine from a snapshot's state. */
   readonly restore = (state: NodeState): void => {
-    this.#options.restore(state);
+    this.#options.listener.beforeRestore();
+    this.#options.stateMachine.restore(state.kv);
     this.syncPeers(this.#raft.status().configuration);
     this.schedule();
   };
@@ -395,7 +416,7 @@ export class ReadyLoop {
     if (this.#raft.leader !== this.#leader && this.#raft.leader !== 0) this.leaderChanges++;
     this.#role = this.#raft.role;
     this.#leader = this.#raft.leader;
-    this.#options.onRoleChange();
+    this.#options.listener.roleChanged();
   }
 
   /** Runs a call into Raft. An error fails the node, whoever the caller is. */
@@ -420,7 +441,7 @@ export class ReadyLoop {
       storageError instanceof KvError
         ? storageError
         : new KvError('INTERNAL', `the node failed: ${messageOf(error)}`, { cause: error });
-    this.#options.onFailure(withFileDetails(failure));
+    this.#options.listener.failed(withFileDetails(failure));
   }
 
   /** Stops the loop immediately and suppresses further failure reports. */

@@ -11,7 +11,7 @@ import { DEFAULT_LIMIT_BYTES } from '../../../transports/memory.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { TOTAL_QUEUE_FACTOR } from '../../node/calls/reads/watches.ts';
-import type { NodeParts } from '../../node/node_parts.ts';
+import type { NodeParts } from '../../node/node.ts';
 import { ENTRY_OVERHEAD_BYTES } from '../../raft/state/raft_log_view.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';

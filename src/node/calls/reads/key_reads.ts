@@ -6,8 +6,8 @@
  * - No read runs during a snapshot install.
  * - A linearizable read on the leader deletes expired keys first, even if the expiry task has not run yet.
  */
+
 import { KvError } from '../../../foundation/errors.ts';
-import type { Ports } from '../../../foundation/ports.ts';
 import {
   type MaybePromise,
   ownedRecord,
@@ -16,9 +16,7 @@ import {
 } from '../../../foundation/record.ts';
 import { TurnShare } from '../../../foundation/turn_share.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import type { RaftCore } from '../../../raft/types.ts';
 import type { CallOptions } from '../../../service/service.ts';
-import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -26,38 +24,16 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
-import type { Applier } from '../../replication/applier.ts';
-import type { ClockCheck } from '../../replication/clock_check.ts';
-import type { PinnedRevisions } from '../../replication/pinned_revisions.ts';
-import type { ReadBarrier } from '../../replication/read_barrier.ts';
-import type { ReadyLoop } from '../../replication/ready_loop.ts';
+import type { Replica } from '../../replication/replica.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
-import type { Waiters } from '../../waiters.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
 
-export interface KeyReadsOptions {
-  readonly ports: Ports;
-  readonly raft: RaftCore;
-  readonly readyLoop: ReadyLoop;
-  readonly applier: Applier;
-  readonly engine: Engine;
-  readonly stateMachine: StateMachine;
-  readonly reads: ReadBarrier;
-  readonly waiters: Waiters;
-  readonly pinnedRevisions: PinnedRevisions;
-  readonly storeClock: StoreClock;
-  readonly clockCheck: ClockCheck;
+interface KeyReadsOptions {
   readonly gate: AuthGate;
-  readonly electionTimeoutMs: number;
   /** Deletes expired keys. Resolves when the attempt ends, even if it failed. */
   readonly expireKeys: () => Promise<void>;
-  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
-  readonly pendingInstall: () => Promise<void> | undefined;
   /** Returns how often this process has stalled for longer than an election timeout. */
   readonly stallCount: () => number;
-  /** Throws if the node is not accepting calls. */
-  readonly checkOpen: () => void;
-  readonly deadline: (options: CallOptions | undefined) => number;
 }
 
 /**
@@ -71,31 +47,36 @@ const LARGE_VALUE_BYTES = 64 * 1024;
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
 export class KeyReads {
+  readonly #replica: Replica;
   readonly #options: KeyReadsOptions;
   /** Thousands of readers that wait for one read index, or for one lock, would all scan in one turn. */
   readonly #scans: TurnShare;
   /** The stall count at the last quorum confirmation. */
   #confirmedStalls = 0;
 
-  constructor(options: KeyReadsOptions) {
+  constructor(replica: Replica, options: KeyReadsOptions) {
+    this.#replica = replica;
     this.#options = options;
-    this.#scans = new TurnShare(options.ports);
+    this.#scans = new TurnShare(replica.ports);
   }
 
+  /** `readBarrier` without a caller's options, for permission checks. */
+  readonly barrier = (): Promise<void> => this.readBarrier();
+
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
-    const ready = this.#awaitReadable(request, options) ?? this.#options.pendingInstall();
+    const ready = this.#awaitReadable(request, options) ?? this.#replica.pendingInstall();
     if (ready === undefined) return this.#get(request, options);
     return ready.then(() => this.#afterInstall(() => this.#get(request, options)));
   }
 
   /** As `LocalService.getValue`. */
   getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
-    const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#options.pendingInstall();
+    const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#replica.pendingInstall();
     return ready === undefined ? this.#getValue(key, false) : this.#getValueAfter(ready, key, false);
   }
 
   #getValue(key: Uint8Array, isRetry: boolean): MaybePromise<Uint8Array | undefined> {
-    const { engine, stateMachine } = this.#options;
+    const { engine, stateMachine } = this.#replica;
     const found = engine.get(key, stateMachine.revision, true);
     return found instanceof Promise
       ? this.#valueWhenRead(found, key, isRetry)
@@ -134,65 +115,50 @@ export class KeyReads {
   /** Read barrier: resolves when this node has applied every write acknowledged before the call. */
   async readBarrier(options?: CallOptions): Promise<void> {
     await this.#awaitReadable(LINEARIZABLE, options);
-    await this.#options.pendingInstall();
-  }
-
-  /**
-   * Whether this node leads as the only voter. It has then applied every acknowledged write and needs no read
-   * index.
-   */
-  isSingleNode(): boolean {
-    const { raft, applier } = this.#options;
-    const { voters, votersOutgoing } = applier.appliedConfiguration;
-    return (
-      raft.role === 'leader' &&
-      voters.length === 1 &&
-      votersOutgoing.length === 0 &&
-      applier.appliedTerm === raft.term
-    );
+    await this.#replica.pendingInstall();
   }
 
   /** Serves a delayed read after any snapshot install that started meanwhile has finished. */
   #afterInstall<T>(serve: () => MaybePromise<T>): MaybePromise<T> {
-    const pendingInstall = this.#options.pendingInstall();
+    const pendingInstall = this.#replica.pendingInstall();
     if (pendingInstall !== undefined) return pendingInstall.then(() => this.#afterInstall(serve));
-    this.#options.checkOpen();
+    this.#replica.checkOpen();
     return serve();
   }
 
   /** Requests a read index and resolves when this node has applied it. */
   #readIndex(): Promise<void> {
-    const ready = this.#options.reads.wait();
-    this.#options.readyLoop.schedule();
+    const ready = this.#replica.reads.wait();
+    this.#replica.readyLoop.schedule();
     return ready;
   }
 
   /** Returns undefined if the read can run now, otherwise a promise that resolves when it can. */
   #awaitReadable(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    this.#options.checkOpen();
+    this.#replica.checkOpen();
     const { atTimeMs } = request;
     if (atTimeMs === undefined) return this.#awaitConsistency(request, options);
-    const { storeClock, waiters } = this.#options;
+    const { storeClock, waiters } = this.#replica;
     const aheadMs = atTimeMs - storeClock.estimateMs();
     if (aheadMs <= 0 || aheadMs > MAX_CLOCK_SKEW_MS) return this.#awaitConsistency(request, options);
     const timeoutError = (): KvError => new KvError('TIMEOUT', `the time ${atTimeMs} has not come in time`);
     return waiters
-      .until(() => storeClock.estimateMs() >= atTimeMs, this.#options.deadline(options), timeoutError)
+      .until(() => storeClock.estimateMs() >= atTimeMs, this.#replica.deadline(options), timeoutError)
       .then(() => this.#awaitConsistency(request, options));
   }
 
   #awaitConsistency(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     if (request.level === 'eventual') return undefined;
     if (request.level === 'linearizable') {
-      if (this.isSingleNode()) return this.#options.readyLoop.yieldIfNeeded();
+      if (this.#replica.isSingleNode()) return this.#replica.readyLoop.yieldIfNeeded();
       return this.#readIndex();
     }
-    if (this.#options.raft.leader === 0)
+    if (this.#replica.raft.leader === 0)
       throw new KvError('NO_LEADER', 'this node has heard of no quorum for an election timeout');
     const stallCount = this.#options.stallCount();
     if (
       stallCount === this.#confirmedStalls &&
-      this.#options.readyLoop.sinceTickMs <= this.#options.electionTimeoutMs
+      this.#replica.readyLoop.sinceTickMs <= this.#replica.electionTimeoutMs
     )
       return this.#awaitMinRevision(request, options);
     // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
@@ -205,13 +171,13 @@ export class KeyReads {
 
   /** Waits until this node has applied `minRevision`. Returns undefined if it already has. */
   #awaitMinRevision(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    const { stateMachine, waiters } = this.#options;
+    const { stateMachine, waiters } = this.#replica;
     if (stateMachine.revision >= request.minRevision) return undefined;
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `this node has not reached revision ${request.minRevision} in time`);
     return waiters.until(
       () => stateMachine.revision >= request.minRevision,
-      this.#options.deadline(options),
+      this.#replica.deadline(options),
       timeoutError,
     );
   }
@@ -219,7 +185,7 @@ export class KeyReads {
   #get(request: GetRequest, options: CallOptions | undefined, isRetry = false): MaybePromise<GetResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkKeys(options?.identity, request.key, undefined);
-    const { engine, stateMachine } = this.#options;
+    const { engine, stateMachine } = this.#replica;
     const { revision } = stateMachine;
     const found = engine.get(request.key, this.#revisionToRead(request));
     if (found instanceof Promise)
@@ -232,7 +198,7 @@ export class KeyReads {
   }
 
   #revisionToRead(request: ReadOptions): number {
-    const { stateMachine, storeClock, clockCheck } = this.#options;
+    const { stateMachine, storeClock, clockCheck } = this.#replica;
     if (request.atTimeMs !== undefined) clockCheck.assertReliable(request.atTimeMs);
     return revisionToRead(request, stateMachine, storeClock);
   }
@@ -261,7 +227,7 @@ export class KeyReads {
     const sizeBytes = answer.record?.value.length ?? 0;
     if (sizeBytes <= LARGE_VALUE_BYTES || options?.room === undefined) return answer;
     const hold = options.room.begin();
-    const reserved = hold.grow(sizeBytes, this.#options.deadline(options));
+    const reserved = hold.grow(sizeBytes, this.#replica.deadline(options));
     if (reserved !== undefined) {
       const reread = (): MaybePromise<GetResponse> => this.get(request, { ...options, room: undefined });
       return reserved.then(reread).finally(() => hold.release());
@@ -275,10 +241,13 @@ export class KeyReads {
    * read still returns it.
    */
   #needsExpiry(request: ReadOptions, { expiresAtMs }: StoredRecord): boolean {
-    if (expiresAtMs === 0 || expiresAtMs > this.#options.storeClock.estimateMs()) return false;
+    if (expiresAtMs === 0 || expiresAtMs > this.#replica.storeClock.estimateMs()) return false;
     if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
     // Weaker reads must work without a quorum, so they cannot wait for a delete.
-    return this.isSingleNode() || (request.level === 'linearizable' && this.#options.raft.role === 'leader');
+    return (
+      this.#replica.isSingleNode() ||
+      (request.level === 'linearizable' && this.#replica.raft.role === 'leader')
+    );
   }
 
   #expireThenRead<T>(read: () => MaybePromise<T>): Promise<T> {
@@ -292,7 +261,7 @@ export class KeyReads {
   ): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
-    const { engine, pinnedRevisions } = this.#options;
+    const { engine, pinnedRevisions } = this.#replica;
     const revision = this.#revisionToRead(request);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });

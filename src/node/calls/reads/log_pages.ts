@@ -1,42 +1,25 @@
 /**
  * Serves pages of committed log entries to continuous backups, and retains the entries that they still need.
  */
+
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
-import type { StateMachine } from '../../../kv/state_machine.ts';
-import type { RaftCore, RaftLog } from '../../../raft/types.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { type Disk, DiskError } from '../../../storage/disk/disk.ts';
 import { type LogPage, type LogPageRequest, MAX_READER_LENGTH } from '../../../wire/client/log_page_codec.ts';
-import type { LineageRecord } from '../../directory/lineage_record.ts';
-import type { Applier } from '../../replication/applier.ts';
-import type { StoreClock } from '../../replication/store_clock.ts';
-import type { Waiters } from '../../waiters.ts';
+import type { Replica } from '../../replication/replica.ts';
 
 /** Page size limit. A single larger entry may exceed it. */
 const MAX_PAGE_BYTES = 1024 * 1024;
 const MAX_WAIT_MS = 30_000;
 
-interface LogPagesOptions {
-  readonly clusterId: string;
-  readonly lineage: LineageRecord;
-  readonly log: RaftLog;
-  readonly raft: RaftCore;
-  readonly applier: Applier;
-  readonly stateMachine: StateMachine;
-  readonly storeClock: StoreClock;
-  readonly waiters: Waiters;
-  readonly clock: Clock;
-  readonly hold: ArchiveHold;
-  readonly pendingInstall: () => Promise<void> | undefined;
-  readonly checkOpen: () => void;
-}
-
 export class LogPages {
-  readonly #options: LogPagesOptions;
+  readonly #replica: Replica;
+  readonly #hold: ArchiveHold;
 
-  constructor(options: LogPagesOptions) {
-    this.#options = options;
+  constructor(replica: Replica, hold: ArchiveHold) {
+    this.#replica = replica;
+    this.#hold = hold;
   }
 
   /**
@@ -49,7 +32,8 @@ export class LogPages {
     barrier: (options?: CallOptions) => Promise<void>,
     options?: CallOptions,
   ): Promise<LogPage> {
-    const { applier, hold, storeClock, pendingInstall, checkOpen } = this.#options;
+    const { applier, storeClock, pendingInstall, checkOpen } = this.#replica;
+    const hold = this.#hold;
     const { from, archived, reader } = request;
     if (from < 1 || archived >= from || !/^[\w.-]+$/.test(reader) || reader.length > MAX_READER_LENGTH)
       throw new KvError('INVALID_ARGUMENT', 'malformed question for log entries');
@@ -65,7 +49,7 @@ export class LogPages {
   }
 
   async #awaitNextEntry({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {
-    const { waiters, applier, clock } = this.#options;
+    const { waiters, applier, clock } = this.#replica;
     const timeoutError = new KvError('TIMEOUT', 'nothing was written');
     const deadlineMs = clock.monotonicMs() + Math.min(waitMs, timeoutMs, MAX_WAIT_MS);
     try {
@@ -81,7 +65,9 @@ export class LogPages {
 
   /** Builds a page synchronously, so that no apply or log truncation can interleave. */
   #read({ from, maxBytes }: LogPageRequest, timeMs: number): LogPage {
-    const { clusterId, lineage, log, raft, applier, stateMachine } = this.#options;
+    const { log, raft, applier, stateMachine } = this.#replica;
+    const { lineage, identity } = this.#replica.storage;
+    const { clusterId } = identity;
     const { appliedIndex } = applier;
     const firstIndex = log.firstIndex();
     const hasEntries = from >= firstIndex && from <= appliedIndex;

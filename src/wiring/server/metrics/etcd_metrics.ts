@@ -11,7 +11,7 @@ import type { PeerTrafficStats } from '../../../../transports/transport.ts';
 import type { CountedMethod, GrpcCounts } from '../../../api/grpc/grpc_counts.ts';
 import { CODE, goNameOf } from '../../../api/grpc/status.ts';
 import type { Labels, Metrics, Sample } from '../../../foundation/observability/metrics/registry.ts';
-import type { NodeParts } from '../../../node/node_parts.ts';
+import type { NodeParts } from '../../../node/node.ts';
 
 export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
   const { storage, replication, forwarding } = parts;

@@ -2,7 +2,7 @@
 
 import type { Metrics, Sample } from '../../../foundation/observability/metrics/registry.ts';
 import type { AlarmType } from '../../../kv/model/command.ts';
-import type { NodeParts } from '../../../node/node_parts.ts';
+import type { NodeParts } from '../../../node/node.ts';
 import type { TlsCredentials } from '../../../security/tls/tls_credentials.ts';
 import type { NodeStatus } from '../../../wire/messages/messages.ts';
 

@@ -1,6 +1,6 @@
 /** Metrics of consensus, of the members and of the connections to them. */
 import type { Metrics, Sample } from '../../../foundation/observability/metrics/registry.ts';
-import type { NodeParts } from '../../../node/node_parts.ts';
+import type { NodeParts } from '../../../node/node.ts';
 import { isLearnerOrJoining } from '../../../raft/configuration.ts';
 import { type MemberHealth, memberHealthOf, priorityOf } from '../../../service/member_metrics.ts';
 import type { NodeStatus } from '../../../wire/messages/messages.ts';

@@ -11,20 +11,22 @@
  * - The active level never decreases.
  * - Only the leader raises it, and only to a level that the leader itself supports.
  */
+
 import * as z from 'zod';
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
-import type { Clock } from '../../foundation/ports.ts';
-import type { Command, CommandResult } from '../../kv/model/command.ts';
-import type { StateMachine } from '../../kv/state_machine.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
-import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
-import type { Waiters } from '../waiters.ts';
-import { FEATURES, type Feature, featureSpec, levelCommand, readLevel, SUPPORTED_LEVEL } from './features.ts';
-import type { GuardedTransport } from './guarded_transport.ts';
+import type { Replica } from '../replication/replica.ts';
+import {
+  FEATURES,
+  type Feature,
+  featureSpec,
+  levelCommand,
+  readLevel,
+  SUPPORTED_LEVEL,
+} from '../upgrade/features.ts';
 
 const FINISH_HINT = 'run "kvorum upgrade finish"';
 
@@ -44,32 +46,10 @@ const raiseResponseSchema = z.object({
   upgrade: z.object({ inForce: levelSchema }).optional(),
 });
 
-export interface FeatureGateOptions {
-  readonly raft: RaftCore;
-  readonly rpc: PeerRpc;
-  readonly transport: GuardedTransport;
-  readonly engine: Pick<Engine, 'get'>;
-  readonly stateMachine: StateMachine;
-  readonly waiters: Waiters;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly own: ReleaseInfo;
-  readonly finish: 'automatic' | 'manual';
-  readonly requestTimeoutMs: number;
-  /** While a snapshot is being installed, returns a promise that resolves when the install ends. */
-  readonly pendingInstall: () => Promise<void> | undefined;
-  /**
-   * Proposes an internal command.
-   * REQUIRES: this node is the leader.
-   */
-  readonly propose: (
-    command: Command & { readonly type: 'write' },
-    deadlineMs: number,
-  ) => Promise<CommandResult>;
-}
-
 export class FeatureGate {
-  readonly #options: FeatureGateOptions;
+  readonly #replica: Replica;
+  readonly #rpc: PeerRpc;
+  readonly #own: ReleaseInfo;
   readonly #releases: MemberReleases;
   /** The highest active feature level that this node has seen. */
   #level = 0;
@@ -78,9 +58,15 @@ export class FeatureGate {
   /** Peers whose release has been queried since they connected. */
   readonly #queriedPeers = new Set<NodeId>();
 
-  constructor(options: FeatureGateOptions) {
-    this.#options = options;
-    this.#releases = new MemberReleases(options);
+  constructor(replica: Replica, rpc: PeerRpc) {
+    this.#replica = replica;
+    this.#rpc = rpc;
+    this.#own = {
+      release: replica.options.version,
+      level: SUPPORTED_LEVEL,
+      firstLevel: replica.storage.firstLevel,
+    };
+    this.#releases = new MemberReleases({ own: this.#own, raft: replica.raft, rpc });
   }
 
   /**
@@ -102,7 +88,8 @@ export class FeatureGate {
    * @throws KvError NO_LEADER, NOT_LEADER
    */
   async allows(feature: Feature): Promise<boolean> {
-    const { own, clock, logger } = this.#options;
+    const { clock, logger } = this.#replica;
+    const own = this.#own;
     const { since, what } = featureSpec(feature);
     if (this.#level >= since || (await this.#activeLevel()) >= since) return true;
     if (clock.monotonicMs() < this.#refusedUntilMs) return false;
@@ -136,8 +123,11 @@ export class FeatureGate {
       level,
       knownLevel: SUPPORTED_LEVEL,
       members: members.map(({ id, peerAddress, releaseInfo, problem }) => ({
-        ...{ id, peerAddress, problem },
-        ...{ release: releaseInfo?.release ?? '', level: releaseInfo?.level ?? 0 },
+        id,
+        peerAddress,
+        problem,
+        release: releaseInfo?.release ?? '',
+        level: releaseInfo?.level ?? 0,
       })),
       heldBack: this.#isAutomatic(members, SUPPORTED_LEVEL)
         ? []
@@ -154,7 +144,7 @@ export class FeatureGate {
     const { success, data } = querySchema.safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'a node asks about an upgrade what no release asks');
     const { raise, firstUse } = data.upgrade;
-    if (raise === undefined) return encodeJson({ upgrade: this.#options.own });
+    if (raise === undefined) return encodeJson({ upgrade: this.#own });
     return encodeJson({ upgrade: { inForce: await this.#raise(raise, firstUse) } });
   }
 
@@ -168,7 +158,7 @@ export class FeatureGate {
    * periodically.
    */
   run(): void {
-    const { raft, logger } = this.#options;
+    const { raft, logger } = this.#replica;
     for (const { id } of raft.status().configuration.members) {
       if (id === raft.id || this.#queriedPeers.has(id)) continue;
       this.#queriedPeers.add(id);
@@ -180,7 +170,7 @@ export class FeatureGate {
   }
 
   async #checkPeer(peer: NodeId): Promise<void> {
-    const { transport, logger } = this.#options;
+    const { transport, logger } = this.#replica;
     const { release, level } = await this.#releases.query(peer);
     const inForce = await this.#activeLevel();
     if (level >= inForce) return transport.admit(peer);
@@ -192,14 +182,16 @@ export class FeatureGate {
   }
 
   async #activeLevel(): Promise<number> {
-    const { engine, stateMachine, pendingInstall } = this.#options;
+    const { engine, stateMachine, pendingInstall } = this.#replica;
     for (let wait = pendingInstall(); wait !== undefined; wait = pendingInstall()) await wait;
     this.#level = Math.max(this.#level, await readLevel(engine, stateMachine.revision));
     return this.#level;
   }
 
   async #raiseOnLeader(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, rpc, waiters, clock, requestTimeoutMs } = this.#options;
+    const { raft, waiters, clock } = this.#replica;
+    const rpc = this.#rpc;
+    const { requestTimeoutMs } = this.#replica.config.node;
     const noLeader = (): KvError =>
       new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
     await waiters.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeader);
@@ -230,7 +222,7 @@ export class FeatureGate {
   }
 
   async #raiseNow(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, clock, requestTimeoutMs, propose, logger } = this.#options;
+    const { raft, readyLoop, deadline, logger } = this.#replica;
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node does not lead');
     if ((await this.#activeLevel()) >= level) return this.#level;
     const members = await this.#releases.queryAll();
@@ -240,7 +232,7 @@ export class FeatureGate {
         'UNSUPPORTED',
         `${firstUse} can be used when the upgrade of this cluster is finished: ${FINISH_HINT}, after which earlier releases cannot take part any more`,
       );
-    const result = await propose(levelCommand(level), clock.monotonicMs() + requestTimeoutMs);
+    const result = await readyLoop.propose(this.#replica.encodeAsCluster(levelCommand(level)), deadline());
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     this.#level = Math.max(this.#level, level);
     logger.info('the cluster uses what this release knows; earlier ones cannot take part any more', {
@@ -254,7 +246,7 @@ export class FeatureGate {
    * needs a rollback path to an earlier release.
    */
   #isAutomatic(members: readonly MemberRelease[], level: number): boolean {
-    if (this.#options.finish === 'manual') return false;
+    if (this.#replica.config.upgrade.finish === 'manual') return false;
     return (
       members.length === 1 ||
       members.every(({ releaseInfo }) => releaseInfo !== undefined && releaseInfo.firstLevel >= level)

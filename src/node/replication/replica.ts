@@ -1,0 +1,207 @@
+/**
+ * One copy of the replicated store: Raft, the ready loop, proposals, the applier and snapshots over a node's
+ * storage. Calls and background tasks take the replica and find its parts here by name.
+ *
+ * Invariant: a part that takes the replica as its options is constructed after the fields that it reads.
+ */
+
+import { KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import type { Tracer } from '../../foundation/observability/tracing/tracer.ts';
+import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
+import type { Config } from '../../foundation/settings/config.ts';
+import type { PlainCommand } from '../../kv/model/command.ts';
+import type { StateMachine } from '../../kv/state_machine.ts';
+import { Raft } from '../../raft/raft.ts';
+import type { CallOptions } from '../../service/service.ts';
+import { asCluster } from '../../wire/commands/as_user.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import { clockMetrics } from '../../wire/messages/clock_status.ts';
+import { MARK_BYTES } from '../../wire/messages/lineage.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
+import type { NodeStorage } from '../directory/node_storage.ts';
+import { Health } from '../health.ts';
+import type { NodeOptions } from '../node_options.ts';
+import { GuardedTransport } from '../upgrade/guarded_transport.ts';
+import { Waiters } from '../waiters.ts';
+import type { Applier } from './applier.ts';
+import { ClockCheck } from './clock_check.ts';
+import { PinnedRevisions } from './pinned_revisions.ts';
+import { Proposals, SlowWrites } from './proposals.ts';
+import { ReadBarrier } from './read_barrier.ts';
+import { type LoopListener, ReadyLoop } from './ready_loop.ts';
+import { SingleNodeWriter } from './single_node_writer.ts';
+import { Snapshots } from './snapshots.ts';
+import { StoreClock } from './store_clock.ts';
+
+/** The node, as its replica sees it. */
+interface ReplicaListener extends LoopListener {
+  /** While corruption leaves the local state incomplete, returns a promise for the end of the repair. */
+  pendingRepair(): Promise<void> | undefined;
+}
+
+export class Replica {
+  readonly options: NodeOptions;
+  readonly listener: ReplicaListener;
+  readonly config: Config;
+  readonly ports: Ports;
+  readonly clock: Clock;
+  readonly timers: Timers;
+  readonly logger: Logger;
+  readonly tracer: Tracer | undefined;
+  readonly batching: NodeOptions['batching'];
+  readonly storage: NodeStorage;
+  readonly log: NodeStorage['log'];
+  readonly engine: NodeStorage['engine'];
+  readonly stateMachine: StateMachine;
+  readonly waiters: Waiters = new Waiters();
+  readonly transport: GuardedTransport;
+  readonly snapshots: Snapshots;
+  readonly raft: Raft;
+  readonly health: Health;
+  readonly proposals: Proposals;
+  readonly reads: ReadBarrier;
+  readonly pinnedRevisions: PinnedRevisions;
+  readonly storeClock: StoreClock;
+  readonly clockCheck: ClockCheck;
+  readonly readyLoop: ReadyLoop;
+  readonly applier: Applier;
+  /** Proposes the commands of clients. Only an embedded store without `fsync` writes within the call. */
+  readonly writer: SingleNodeWriter | ReadyLoop;
+  /** Set when the node begins to close its parts. */
+  closed = false;
+
+  constructor(options: NodeOptions, storage: NodeStorage, listener: ReplicaListener) {
+    const { config, ports, logger } = options;
+    const { clock, timers } = ports;
+    const { engine, log, stateMachine, identity } = storage;
+    this.options = options;
+    this.listener = listener;
+    this.config = config;
+    this.ports = ports;
+    this.clock = clock;
+    this.timers = timers;
+    this.logger = logger;
+    this.tracer = options.tracer;
+    this.batching = options.batching;
+    this.storage = storage;
+    this.log = log;
+    this.engine = engine;
+    this.stateMachine = stateMachine;
+    engine.onFailure = this.fail;
+    engine.onDamage = (error) => {
+      // A replay would need the records that cached overwrites skip.
+      stateMachine.versionCache.suspend();
+      listener.damaged(error, false);
+    };
+    log.onFailure = this.fail;
+    storage.lineage.onFailure = this.fail;
+
+    this.transport = new GuardedTransport(options.transport(identity), timers);
+    this.snapshots = new Snapshots({
+      store: storage.snapshots,
+      engine,
+      log,
+      timers,
+      onInstalled: (index) => {
+        this.proposals.rejectUpToSnapshot(index);
+        this.readyLoop.syncPeers(this.raft.status().configuration);
+      },
+      onFailure: this.fail,
+      onDamage: (error) => listener.damaged(error, false),
+      isIntact: () => listener.pendingRepair() === undefined,
+      info: (message, facts) => logger.info(message, facts),
+      warn: (message, error) => logger.warn(message, { error }),
+    });
+    this.raft = new Raft({
+      id: identity.nodeId,
+      log,
+      snapshots: this.snapshots,
+      hardState: log.hardState,
+      configuration: storage.appliedConfiguration,
+      applied: storage.appliedIndex,
+      electionTicks: config.raft.electionTicks,
+      heartbeatTicks: config.raft.heartbeatTicks,
+      maxAppendBytes: config.raft.maxAppendBytes,
+      maxInflightBytes: config.raft.maxInflightBytes,
+      maxUncommittedBytes: config.raft.maxUncommittedBytes,
+      snapshotChunkBytes: config.raft.snapshotChunkBytes,
+      random: () => ports.random.next(),
+      termMark: () => ports.random.bytes(MARK_BYTES),
+    });
+    this.health = new Health(options, storage, this.raft);
+    this.proposals = new Proposals({
+      maxEntryBytes: config.raft.maxAppendBytes,
+      maxPendingBytes: config.node.maxPendingBytes,
+      limits: config.limits,
+      raft: this.raft,
+      health: this.health,
+      clock,
+      slowWrites: new SlowWrites(config.log.slowCallMs, new BoundedWarnings(logger, clock)),
+    });
+    const nowMs = (): number => clock.monotonicMs();
+    this.reads = new ReadBarrier({
+      readIndex: (context) => this.raft.readIndex(context),
+      nowMs,
+      timeoutMs: config.node.requestTimeoutMs,
+      retryMs: this.electionTimeoutMs,
+    });
+    this.pinnedRevisions = new PinnedRevisions(nowMs);
+    const storeClock = new StoreClock(clock, () => stateMachine.timeMs);
+    const { disk, path } = options;
+    this.storeClock = storeClock;
+    this.clockCheck = new ClockCheck({ disk, path, clock, logger, storeClock, store: stateMachine });
+    this.health.metrics.push(() => clockMetrics(this.clockCheck.status));
+    this.readyLoop = new ReadyLoop(this);
+    this.applier = this.readyLoop.applier;
+    const writesWithinCall = options.batching === 'turn' && log.supportsSyncAppend;
+    this.writer = writesWithinCall ? new SingleNodeWriter(this) : this.readyLoop;
+  }
+
+  get electionTimeoutMs(): number {
+    return this.config.raft.electionTicks * this.config.raft.tickMs;
+  }
+
+  /**
+   * Whether this node leads as the only voter. It has then applied every acknowledged write and needs no read
+   * index.
+   */
+  isSingleNode(): boolean {
+    const { raft, applier } = this;
+    const { voters, votersOutgoing } = applier.appliedConfiguration;
+    return (
+      raft.role === 'leader' &&
+      voters.length === 1 &&
+      votersOutgoing.length === 0 &&
+      applier.appliedTerm === raft.term
+    );
+  }
+
+  status(): NodeStatus {
+    return this.health.status(this.applier.appliedIndex);
+  }
+
+  /** Encodes a command under the cluster's identity, which needs no permissions. */
+  encodeAsCluster(command: PlainCommand): Uint8Array {
+    return encodeCommand(this.stateMachine.auth.enabled ? asCluster(command) : command);
+  }
+
+  readonly fail = (error: unknown): void => this.readyLoop.fail(error);
+
+  /** Throws if the node is stopping, has failed or was removed. */
+  readonly checkOpen = (): void => {
+    if (this.closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
+    if (this.health.state === 'REMOVED')
+      throw new KvError('UNAVAILABLE', 'this node was removed from the cluster');
+    if (this.readyLoop.failed) throw this.health.endReason(false);
+  };
+
+  /** Returns a promise for the end of the running repair or snapshot install, if any. No read runs before. */
+  readonly pendingInstall = (): Promise<void> | undefined =>
+    this.listener.pendingRepair() ?? this.snapshots.pendingInstall;
+
+  /** The deadline of a call that starts now. */
+  readonly deadline = (call?: CallOptions): number =>
+    this.clock.monotonicMs() + (call?.timeoutMs ?? this.config.node.requestTimeoutMs);
+}
