@@ -10,10 +10,12 @@ import { KvError } from '../../src/foundation/errors.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { startServer } from '../../src/server.ts';
 import { requireBinaries } from '../binaries.ts';
-import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 const PASSWORD = 'pass-word-of-ann';
 const WRONG_PASSWORD = 'wrong-pass-word';
@@ -191,5 +193,7 @@ test('a folder that another node has, or a key that others can read, keeps a ser
   writeFileSync(signKeyFile, 'no key', { mode: 0o600 });
   assert.is(await codeOf(() => start({ signKeyFile })), 'CONFIG_INVALID');
 });
+
+test.after(killAll);
 
 test.run();

@@ -11,12 +11,21 @@ import { openTarget } from '../../src/backup/targets/open_target.ts';
 import { connect } from '../../src/connect.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
-import { Command, killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  serve,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { startSeaweed } from './seaweed.ts';
 import { checkTarget } from './target_conformance.ts';
+
+reuseCommandProcess();
 
 const binaries = requireBinaries(['weed']);
 

@@ -7,8 +7,10 @@ import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
 import {
   Command,
+  killAll,
   kvorum,
   type ProcessResult,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   temporaryDirectory,
@@ -17,6 +19,8 @@ import { freePorts } from '../free_ports.ts';
 import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
+
+reuseCommandProcess();
 
 let node: ServedNode;
 
@@ -128,5 +132,7 @@ test('a password comes from a file, and one on the command line is not seen by o
   }
   await succeeds(['auth', 'disable'], root);
 });
+
+test.after(killAll);
 
 test.run();

@@ -16,8 +16,10 @@ import {
 } from '../../src/cli/certificates/certificate_folder.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { namesOf } from '../../src/security/certificates/names.ts';
-import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 const directory = join(temporaryDirectory(), 'certs');
 const pathOf = (name: string): string => join(directory, name);

@@ -1,12 +1,19 @@
 /** Tests `kvorum check-history` as a process: exit status, output and visualization. */
 
-import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { MAIN, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  killAll,
+  kvorum,
+  type ProcessResult,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { seeded } from '../seeded.ts';
 import { simulate } from '../sim/check/histories.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 const directory = temporaryDirectory();
 const STALE = [
@@ -18,8 +25,8 @@ const STALE = [
   '{"process":2,"type":"ok","f":"get","key":"<x>","value":1}',
 ];
 
-function run(args: readonly string[], input = ''): { status: number | null; stdout: string; stderr: string } {
-  return spawnSync(process.execPath, [MAIN, 'check-history', ...args], { input, encoding: 'utf8' });
+function run(args: readonly string[], input = ''): Promise<ProcessResult> {
+  return kvorum(['check-history', ...args], { input });
 }
 
 function file(name: string, lines: readonly string[]): string {
@@ -28,17 +35,17 @@ function file(name: string, lines: readonly string[]): string {
   return path;
 }
 
-test('a linearizable history: 0, and no picture', () => {
+test('a linearizable history: 0, and no picture', async () => {
   const path = file('fine.jsonl', STALE.slice(0, 4));
-  const { status, stdout } = run([path, '--model', 'kv']);
+  const { status, stdout } = await run([path, '--model', 'kv']);
   assert.is(status, 0);
   assert.is(stdout, 'linearizable (2 operations, 1 part, model kv)\n');
   assert.not(existsSync(`${path}.html`));
 });
 
-test('a violation: 1, the window in print, and a picture beside the file', () => {
+test('a violation: 1, the window in print, and a picture beside the file', async () => {
   const path = file('stale.jsonl', STALE);
-  const { status, stdout, stderr } = run([path]);
+  const { status, stdout, stderr } = await run([path]);
   assert.is(status, 1);
   assert.match(
     stdout,
@@ -52,24 +59,24 @@ test('a violation: 1, the window in print, and a picture beside the file', () =>
   assert.not.match(html, /<x>|<script|https?:/);
 });
 
-test('--html says where, --no-html draws nothing, --json is for programs', () => {
+test('--html says where, --no-html draws nothing, --json is for programs', async () => {
   const path = file('other.jsonl', STALE);
   const picture = `${directory}/picture.html`;
-  const { status, stdout } = run([path, '--html', picture, '--json']);
+  const { status, stdout } = await run([path, '--html', picture, '--json']);
   assert.is(status, 1);
   assert.ok(existsSync(picture) && !existsSync(`${path}.html`));
   const result: { verdict: string; violation: { key: string; operations: unknown[] } } = JSON.parse(stdout);
   assert.is(result.verdict, 'not linearizable');
   assert.is(result.violation.key, '<x>');
   assert.is(result.violation.operations.length, 3);
-  assert.is(run([path, '--no-html']).status, 1);
+  assert.is((await run([path, '--no-html'])).status, 1);
   assert.not(existsSync(`${path}.html`));
-  const unwritable = run([path, '--html', `${directory}/nowhere/picture.html`]);
+  const unwritable = await run([path, '--html', `${directory}/nowhere/picture.html`]);
   assert.is(unwritable.status, 1);
   assert.match(unwritable.stderr, /the picture could not be written/);
 });
 
-test('transactions: 1 with the ring', () => {
+test('transactions: 1 with the ring', async () => {
   const lines = [
     '{"process":0,"type":"invoke","f":"txn","value":[["append",1,1],["r",2,null]]}',
     '{"process":1,"type":"invoke","f":"txn","value":[["append",2,1],["r",1,null]]}',
@@ -77,13 +84,13 @@ test('transactions: 1 with the ring', () => {
     '{"process":1,"type":"ok","f":"txn","value":[["append",2,1],["r",1,null]]}',
   ];
   const path = file('txn.jsonl', lines);
-  const { status, stdout } = run([path]);
+  const { status, stdout } = await run([path]);
   assert.is(status, 1);
   assert.match(stdout, /^Not strictly serializable: G2: /);
   assert.match(readFileSync(`${path}.html`, 'utf8'), /class="arrow"/);
 });
 
-test('what can not be read or decided: 2, with a reason and without a stack', () => {
+test('what can not be read or decided: 2, with a reason and without a stack', async () => {
   const cases: readonly (readonly [readonly string[], string, RegExp])[] = [
     [['-'], '{"process":0', /standard input: line 1: is not JSON/],
     [[`${directory}/absent.jsonl`], '', /absent\.jsonl: ENOENT/],
@@ -94,27 +101,29 @@ test('what can not be read or decided: 2, with a reason and without a stack', ()
     [[], '', /missing required argument/],
   ];
   for (const [args, input, expected] of cases) {
-    const { status, stderr, stdout } = run(args, input);
+    const { status, stderr, stdout } = await run(args, input);
     assert.is(status, 2, `${args.join(' ')}: ${stdout}`);
     assert.match(stderr, expected);
     assert.not.match(stderr, /\n {4}at /);
   }
-  const json = run(['-', '--json'], 'nonsense');
+  const json = await run(['-', '--json'], 'nonsense');
   assert.is(json.status, 2);
   assert.is(JSON.parse(json.stderr).error.details.line, 1);
-  assert.is(run(['--help']).status, 0);
+  assert.is((await run(['--help'])).status, 0);
 });
 
-test('a search that runs out of time is undecided: 2', () => {
+test('a search that runs out of time is undecided: 2', async () => {
   // A hard case for any checker: 100 operations of unknown outcome on one key, with non-unique values.
   const plan = { operations: 3_000, processes: 10, keys: 1, values: 3, writes: 0.4, cas: 0.2, unknown: 100 };
   const lines = simulate(plan, seeded(1)).map((event) => JSON.stringify(event));
-  const { status, stdout } = run(['-', '--time-limit', '0.2'], lines.join('\n'));
+  const { status, stdout } = await run(['-', '--time-limit', '0.2'], lines.join('\n'));
   assert.is(status, 2, stdout);
   assert.match(
     stdout,
     /^undecided \(.*\n {2}key "k0": 3000 operations, 100 of unknown outcome: the time limit was reached\n/,
   );
 });
+
+test.after(killAll);
 
 test.run();

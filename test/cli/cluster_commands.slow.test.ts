@@ -8,6 +8,7 @@ import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import {
   killAll,
   kvorum,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   statusOf,
@@ -16,6 +17,8 @@ import {
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
+
+reuseCommandProcess();
 
 const data = temporaryDirectory();
 const ports = await freePorts(8);

@@ -9,6 +9,7 @@ import {
   killAll,
   kvorum,
   type ProcessResult,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   temporaryDirectory,
@@ -16,6 +17,8 @@ import {
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually, sleep } from '../waiting.ts';
+
+reuseCommandProcess();
 
 let node: ServedNode;
 

@@ -7,8 +7,10 @@ import { adviceFor } from '../../src/cli/terminal/error_advice.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { RESTORE_DIRECTORY } from '../../src/node/directory/node_storage.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 const root = temporaryDirectory();
 const PORTS = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--etcd-listen', 'none'];
@@ -71,5 +73,7 @@ test('advises by cause and command when one code has several causes', async () =
   }
   assert.equal(wrong, []);
 });
+
+test.after(killAll);
 
 test.run();

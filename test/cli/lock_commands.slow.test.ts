@@ -12,6 +12,7 @@ import {
   killAll,
   kvorum,
   type ProcessResult,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   signal,
@@ -20,6 +21,8 @@ import {
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
+
+reuseCommandProcess();
 
 const ETCDCTL_LIMIT_MS = 30_000;
 const binaries = requireBinaries(['etcdctl']);

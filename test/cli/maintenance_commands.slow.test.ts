@@ -11,6 +11,7 @@ import {
   type LocalCluster,
   localBasePort,
   type ProcessResult,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   startLocal,
@@ -18,6 +19,8 @@ import {
 } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 const directory = temporaryDirectory();
 let cluster: LocalCluster;

@@ -1,10 +1,19 @@
 /** Tests `kvorum quota` as a process, with auth enabled and disabled. */
 
 import * as assert from 'uvu/assert';
-import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  type ServedNode,
+  serve,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
+
+reuseCommandProcess();
 
 const [clientPort, peerPort] = await freePorts(2);
 let node: ServedNode;
@@ -58,5 +67,7 @@ test('with rights enforced only root sees and sets them', async () => {
     return stdout.includes('counting') ? undefined : stdout;
   });
 });
+
+test.after(killAll);
 
 test.run();

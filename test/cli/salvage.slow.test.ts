@@ -5,8 +5,10 @@ import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { text } from '../bytes.ts';
-import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 /** Returns a copy of a running store. Its key `k` is in a table, and its last write only in the log. */
 async function crashedAfter(last: 'put' | 'delete'): Promise<string> {
@@ -64,5 +66,7 @@ test('it sets a lost log aside', async () => {
   assert.not.match(stdout + stderr, 'sound');
   assert.is(status, 0);
 });
+
+test.after(killAll);
 
 test.run();

@@ -8,9 +8,18 @@ import { connect as connectTls } from 'node:tls';
 import * as assert from 'uvu/assert';
 import { initFolder, issueForClient, revoke } from '../../src/cli/certificates/certificate_folder.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
-import { Command, killAll, kvorum, MAIN, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  MAIN,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
+
+reuseCommandProcess();
 
 const WAIT_MS = 30_000;
 

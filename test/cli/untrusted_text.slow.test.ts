@@ -4,8 +4,16 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { pinoLogger } from '../../src/foundation/observability/pino_logger.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { Command, killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 const NAME = 'ann\nforged\r\u001b[2J\u009b\u2028\u202e';
 const SECRET = 'hunter2';

@@ -9,9 +9,17 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { chainedLine, FIRST_HASH } from '../../src/security/audit/chain.ts';
 import { startServer } from '../../src/server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
-import { Command, killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
+
+reuseCommandProcess();
 
 const root = temporaryDirectory();
 const at = (name: string): string => join(root, name);

@@ -7,9 +7,11 @@ import { open } from '../../src/embedded.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { startServer } from '../../src/server.ts';
 import { text } from '../bytes.ts';
-import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+
+reuseCommandProcess();
 
 const root = temporaryDirectory();
 const at = (name: string): string => join(root, name);
@@ -93,5 +95,7 @@ test('serve, local and restore write nothing into the directory of another datab
   }
   assert.match((await kvorum([...local, '--data', at('node')])).stderr, 'found a Kvorum data directory');
 });
+
+test.after(killAll);
 
 test.run();

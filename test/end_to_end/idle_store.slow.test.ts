@@ -2,19 +2,17 @@
  * Checks that a program that never closes its store exits cleanly, but only after its pending calls complete.
  */
 import { spawn } from 'node:child_process';
-import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { killAll, serve, temporaryDirectory } from './processes.ts';
+import { killAll, serve, temporaryDirectory, UNMEASURED_INDEX } from './processes.ts';
 
-const INDEX = fileURLToPath(new URL('../../src/index.js', import.meta.url));
 const LIMIT_MS = 20_000;
 
 /** Runs a program that leaves the store open. Fails if the program does not exit. */
 async function run(program: string, path: string): Promise<string> {
-  const source = `import { connect, open } from ${JSON.stringify(INDEX)};\nconst path = ${JSON.stringify(path)};\n${program}`;
+  const source = `import { connect, open } from ${JSON.stringify(UNMEASURED_INDEX)};\nconst path = ${JSON.stringify(path)};\n${program}`;
   const child = spawn(process.execPath, ['--input-type=module', '-e', source], { timeout: LIMIT_MS });
   let [output, errors] = ['', ''];
   child.stdout.on('data', (chunk) => {

@@ -18,7 +18,11 @@ import { realPorts } from '../../src/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts, reservePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
+import { type ProcessResult, ReusedProcess } from './reused_process.ts';
 
+export type { ProcessResult };
+
+const IS_PACKED = process.env['KVORUM_TEST_PACKED'] === '1';
 /** The unbundled CLI entry point. */
 export const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
 /** The bundled CLI as shipped in the package. Its startup costs half as much. */
@@ -27,7 +31,12 @@ export const PACKED_MAIN = fileURLToPath(new URL('../../esm/cli/main.js', import
  * The entry point for commands that are excluded from coverage. Runs without `--coverage` use the unbundled
  * CLI, because the compiler alone does not update the bundle.
  */
-export const UNMEASURED_MAIN = process.env['KVORUM_TEST_PACKED'] === '1' ? PACKED_MAIN : MAIN;
+export const UNMEASURED_MAIN = IS_PACKED ? PACKED_MAIN : MAIN;
+/** The URL of the package's entry point, for programs that are excluded from coverage. */
+export const UNMEASURED_INDEX = new URL(
+  IS_PACKED ? '../../esm/index.js' : '../../src/index.js',
+  import.meta.url,
+).href;
 const WAIT_MS = 30_000;
 const STOP_WAIT_MS = 15_000;
 const EXIT_GRACE_MS = 3_000;
@@ -40,8 +49,10 @@ const running = new Set<ChildProcess>();
 const trackedPids = new Set<number>();
 const directories = new Set<string>();
 const atExit: (() => void)[] = [];
+let reused: ReusedProcess | undefined;
 
 process.on('exit', () => {
+  reused?.kill();
   for (const child of running) child.kill('SIGKILL');
   for (const pid of trackedPids) signal(pid, 'SIGKILL');
   for (const end of atExit) end();
@@ -62,7 +73,7 @@ export async function killAllWithGrace(leftOpenMs: number): Promise<void> {
   const ended = [...running].map((child) => new Promise((resolve) => child.on('exit', resolve)));
   for (const child of running) child.kill('SIGKILL');
   for (const pid of trackedPids) signal(pid, 'SIGKILL');
-  await Promise.all(ended);
+  await Promise.all([...ended, reused?.close()]);
   const timer = setTimeout(() => {
     const open = process.getActiveResourcesInfo().join(', ');
     console.error(`something is still open after the last test (${open}): ending the process`);
@@ -102,13 +113,6 @@ export function killOnExit(pid: number): void {
   trackedPids.add(pid);
 }
 
-export interface ProcessResult {
-  readonly status: number | null;
-  readonly stdout: string;
-  readonly stderr: string;
-  readonly stdoutBytes: Buffer;
-}
-
 export interface CommandOptions {
   readonly input?: string | Uint8Array;
   readonly env?: NodeJS.ProcessEnv;
@@ -126,7 +130,7 @@ export interface CommandOptions {
  */
 const MEASURED_RUNS = 6;
 /** The same limit for commands that start nodes. In-process tests cover most node code. */
-const MEASURED_NODES = 2;
+const MEASURED_NODES = 1;
 const NODE_COMMANDS: readonly string[] = ['serve', 'local'];
 const runCounts = new Map<string, number>();
 
@@ -137,6 +141,18 @@ function isCoveredEnough(args: readonly string[]): boolean {
   return runs > (NODE_COMMANDS.includes(name) ? MEASURED_NODES : MEASURED_RUNS);
 }
 
+function commandEnvironment(overrides: NodeJS.ProcessEnv | undefined): NodeJS.ProcessEnv {
+  return {
+    ...process.env,
+    KVORUM_ENDPOINTS: undefined,
+    // Only one node per machine can use etcd's default port.
+    KVORUM_DOOR_ETCD_LISTEN: 'none',
+    // Node parses this whole file at each start, and tests bring their own CA.
+    NODE_EXTRA_CA_CERTS: undefined,
+    ...overrides,
+  };
+}
+
 /** A running `kvorum` command. */
 export class Command {
   readonly child: ChildProcess;
@@ -145,18 +161,8 @@ export class Command {
   readonly ended: Promise<ProcessResult>;
 
   constructor(args: readonly string[], options: CommandOptions = {}) {
-    // The environment below disables the etcd listener, because only one node per machine can use etcd's
-    // default port.
     const isMeasured = process.env['NODE_V8_COVERAGE'] !== undefined && !isCoveredEnough(args);
-    const env = {
-      ...process.env,
-      KVORUM_ENDPOINTS: undefined,
-      KVORUM_DOOR_ETCD_LISTEN: 'none',
-      // Node parses this whole file at each start, and tests bring their own CA.
-      NODE_EXTRA_CA_CERTS: undefined,
-      ...(!isMeasured && { NODE_V8_COVERAGE: undefined }),
-      ...options.env,
-    };
+    const env = commandEnvironment({ ...(!isMeasured && { NODE_V8_COVERAGE: undefined }), ...options.env });
     const { launcher = [], nodeFlags = [] } = options;
     const main = options.main ?? (isMeasured ? MAIN : UNMEASURED_MAIN);
     const [program, ...words] = [...launcher, process.execPath, ...nodeFlags, main, ...args] as [string];
@@ -212,13 +218,34 @@ export class Command {
   }
 }
 
+/**
+ * Makes `kvorum()` run most commands in one process, which pays in a slow test file with many of them. They
+ * then run one at a time, and follow each other within milliseconds. The file must end with `killAll`.
+ */
+export function reuseCommandProcess(): void {
+  reused = new ReusedProcess();
+}
+
+/** Services, commands that start a child, and paths such as /dev/stdin. */
+const NEEDS_OWN_PROCESS = /^(serve|local|start|lock|elect)$|\/dev\//;
+
+function canReuseProcess(args: readonly string[], options: CommandOptions): boolean {
+  // Node reads its own variables only at the start.
+  const setsUpNode = Object.keys(options.env ?? {}).some((name) => !/^(KVORUM|AWS)_/.test(name));
+  const isSpecial = (options.launcher ?? options.main ?? options.nodeFlags) !== undefined;
+  return !setsUpNode && !isSpecial && !options.input && !args.some((arg) => NEEDS_OWN_PROCESS.test(arg));
+}
+
 /** Runs a command to completion. On timeout the command is killed and its status is null. */
 export async function kvorum(
   args: readonly string[],
   options: CommandOptions & { limitMs?: number } = {},
 ): Promise<ProcessResult> {
+  const { env, limitMs = WAIT_MS } = options;
+  if (reused !== undefined && canReuseProcess(args, options))
+    return reused.run(args, commandEnvironment(env), limitMs);
   const command = new Command(args, options);
-  const timer = setTimeout(() => command.child.kill('SIGKILL'), options.limitMs ?? WAIT_MS);
+  const timer = setTimeout(() => command.child.kill('SIGKILL'), limitMs);
   try {
     return await command.ended;
   } finally {
