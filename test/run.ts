@@ -94,6 +94,8 @@ function environmentOf(file: TestFile): NodeJS.ProcessEnv {
     ...process.env,
     PATH: searchPath(),
     FORCE_COLOR: '0',
+    // Node parses this whole file at each start. Only long files download anything.
+    ...(!LONG_FILES.includes(file.name) && { NODE_EXTRA_CA_CERTS: undefined }),
     ...(options.full && { KVORUM_FULL: '1' }),
     ...(options.coverage && coverageVariables(file)),
   };

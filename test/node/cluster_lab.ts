@@ -228,10 +228,15 @@ function memberOf(id: number): Member {
 }
 
 /** Puts a key through a random node and retries on retryable errors, as a client does. */
-export async function putWithRetry(lab: ClusterLab, key: string, value: string): Promise<void> {
+export async function putWithRetry(
+  lab: ClusterLab,
+  key: string,
+  value: string,
+  through?: readonly LabNode[],
+): Promise<void> {
   const deadline = testPorts.clock.wallMs() + WAIT_MS;
   for (;;) {
-    const nodes = [...lab.nodes.values()];
+    const nodes = through ?? [...lab.nodes.values()];
     if (nodes.length === 0) throw new Error('the lab has no running node');
     const { store } = nodes[Math.floor(Math.random() * nodes.length)]!;
     try {

@@ -37,7 +37,10 @@ test('a leader whose disk is full hands over to a node that has room, and catche
       limitFreeSpace(lab.disks.get(full.id)!, MIB);
       return (await lab.leader()).id !== full.id;
     }, 'another leader');
-    for (let i = 100; i < 400; i++) await putWithRetry(lab, `key-${i}`, VALUE);
+    for (let i = 100; i < 115; i++) await putWithRetry(lab, `key-${i}`, VALUE);
+    // Each attempt through the full node waits for its timeout.
+    const withRoom = [...lab.nodes.values()].filter((node) => node !== full);
+    for (let i = 115; i < 400; i++) await putWithRetry(lab, `key-${i}`, VALUE, withRoom);
     const leader = await lab.leader();
     assert.is.not(leader.id, full.id);
     assert.equal(leader.node.service.status().alarms, []);

@@ -18,11 +18,17 @@ export const LONG_FILES: readonly string[] = [
   // Long random runs.
   'chaos/chaos.slow.test.js',
   'differential/etcd.slow.test.js',
+  'operator/operator.slow.test.js',
   'raft/schedules.slow.test.js',
   'sim/check/speed.slow.test.js',
+  'sim/member_replacement.slow.test.js',
   'storage/trees/byte_flip.slow.test.js',
   'storage/trees/crash_every_operation.slow.test.js',
   'storage/trees/metamorphic.slow.test.js',
+  'threads/readers_stress.slow.test.js',
+  // A minute of load, or hundreds of megabytes.
+  'api/grpc/etcdctl_leader_death.slow.test.js',
+  'node/slow_disk.slow.test.js',
 ];
 
 const FILES_PER_PROCESS = 30;

@@ -7,6 +7,7 @@
  */
 
 import * as assert from 'uvu/assert';
+import { scaledBudget } from '../../budget.ts';
 import { test } from '../../suite.ts';
 import { Workload } from './crash_workload.ts';
 import { buildTreeImage, checkDamage, damagesOf, sampleOffsets } from './damage_harness.ts';
@@ -14,7 +15,7 @@ import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';
 import { TABLES_TREE } from './tables_subject.ts';
 import type { TreeOptions, TreeSubject } from './tree_subject.ts';
 
-const FLIPS = Number(process.env['KVORUM_FLIPS'] ?? 60);
+const FLIPS = Number(process.env['KVORUM_FLIPS'] ?? scaledBudget(60));
 const MAX_FILES = 4;
 
 /** Small tables produce several blocks, levels and files to swap. */

@@ -9,6 +9,7 @@
 import * as assert from 'uvu/assert';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
+import { scaledBudget } from '../../budget.ts';
 import { test } from '../../suite.ts';
 import { checkCrashPoint, checkFault, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
@@ -16,7 +17,7 @@ import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';
 import { TABLES_TREE } from './tables_subject.ts';
 import type { TreeSubject } from './tree_subject.ts';
 
-const CRASH_SAMPLES = Number(process.env['KVORUM_CRASH_CUTS'] ?? 40);
+const CRASH_SAMPLES = Number(process.env['KVORUM_CRASH_CUTS'] ?? scaledBudget(40));
 const workload = new Workload(1, 9, 50);
 
 for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
