@@ -57,7 +57,8 @@ test('it ends with work in the background, and nothing acknowledged is lost', as
     const config = { storage: { durability: 'relaxed', memtableSizeBytes: 1024 * 1024 } };
     const store = await open({ path, config });
     const writes = [];
-    for (let i = 0; i < 20_000; i++) writes.push(store.put('key/' + i, 'v'.repeat(1_000)));
+    for (let i = 0; i < 20_000; i++)
+      writes.push(store.put('key/' + i, 'v'.repeat(1_000), { timeoutMs: ${LIMIT_MS} }));
     Promise.all(writes).then(() => console.log('all written'));`;
   assert.is(await run(program, path), 'all written\n');
   const store = await open({ path });
