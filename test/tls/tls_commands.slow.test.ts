@@ -5,13 +5,7 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { testCertificates } from '../certificates.ts';
-import {
-  killAll,
-  kvorum,
-  reuseCommandProcess,
-  serve,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
+import { killAll, kvorum, reuseCommandProcess, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
