@@ -2,10 +2,11 @@
 
 import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
+import { realPorts } from '../../real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
-import { fileToReplace, inheritAccess } from '../terminal/replaced_file.ts';
+import { fileToReplace, inheritAccess, newDraftOf } from '../terminal/replaced_file.ts';
 
 export function addSnapshot(program: Command): void {
   const snapshot = program.command('snapshot').description('copies of the whole store');
@@ -29,6 +30,7 @@ export function addSnapshot(program: Command): void {
         await saveSnapshot(new NodeDisk(), {
           path: target,
           directory: dirname(target),
+          tempPath: newDraftOf(target, realPorts()),
           sizeBytes,
           chunks,
           beforeRename: (draft) => inheritAccess(draft, target, 0o660),

@@ -2,9 +2,23 @@
  * Prepares the atomic replacement of a file that a user names. A plain rename would replace a link instead of
  * its target, put a regular file in the place of a device, and lose the file's owner and mode.
  */
-import { chmodSync, chownSync, lstatSync, readlinkSync, realpathSync, statSync } from 'node:fs';
-import { dirname, resolve } from 'node:path';
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  lstatSync,
+  readdirSync,
+  readlinkSync,
+  realpathSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
 import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+
+/** A draft that has not grown for this long was left by a killed process. */
+const ABANDONED_MS = 600_000;
 
 /**
  * Returns the path that a new file must be renamed to. Follows links, also to a file that does not exist yet.
@@ -18,6 +32,22 @@ export function fileToReplace(path: string): string {
   }
   if (lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() !== true) return path;
   return fileToReplace(resolve(realpathSync(dirname(path)), readlinkSync(path)));
+}
+
+/**
+ * Returns a path for a draft of `path` that no other process uses, and removes abandoned drafts. With a fixed
+ * name, one process could rename the half-written draft of another into place.
+ */
+export function newDraftOf(path: string, { clock, random }: Ports): string {
+  const [directory, name] = [dirname(path), basename(path)];
+  // The write reports a missing directory.
+  for (const entry of existsSync(directory) ? readdirSync(directory) : []) {
+    if (entry.replace(/(\.[0-9a-f]{12})?\.part$/, '') !== name || entry === name) continue;
+    const stats = statSync(join(directory, entry), { throwIfNoEntry: false });
+    if (stats?.isFile() && stats.mtimeMs < clock.wallMs() - ABANDONED_MS)
+      rmSync(join(directory, entry), { force: true });
+  }
+  return `${path}.${Buffer.from(random.bytes(6)).toString('hex')}.part`;
 }
 
 /**

@@ -95,6 +95,8 @@ interface SavedSnapshot {
   /** Expected total size of all chunks. */
   readonly sizeBytes: number;
   readonly chunks: AsyncIterable<Uint8Array>;
+  /** Where the file is written first. Concurrent writers need different ones. Default: `PATH.part`. */
+  readonly tempPath?: string;
   /** Called with the complete temporary file, before it replaces the target. */
   readonly beforeRename?: (tempPath: string) => void;
 }
@@ -108,8 +110,7 @@ interface SavedSnapshot {
  * @throws KvError CORRUPT, NO_SPACE, STORAGE_FAILED, or any error from `chunks`.
  */
 export async function saveSnapshot(disk: Disk, snapshot: SavedSnapshot): Promise<void> {
-  const { path, directory } = snapshot;
-  const tempPath = `${path}.part`;
+  const { path, directory, tempPath = `${path}.part` } = snapshot;
   try {
     // Remove a temporary file left by a killed process.
     if (await disk.exists(tempPath)) await disk.remove(tempPath);
