@@ -2,7 +2,7 @@
  * Tests the Kvorum client over TLS: authentication and identity, the errors that rejected clients get, and
  * certificate rotation.
  */
-import { copyFileSync } from 'node:fs';
+import { copyFileSync, readFileSync } from 'node:fs';
 import { createServer, connect as dial } from 'node:net';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -11,6 +11,7 @@ import { type ConnectOptions, connect } from '../../src/index.ts';
 import type { TlsOptions } from '../../src/security/tls/tls_options.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
+import { sendHttp } from '../hostile/whole_request.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
@@ -182,6 +183,15 @@ test('where rights are enforced, the certificate names the user', async () => {
     password: 'secret',
   });
   await withPassword.put('other', 'a password comes before the certificate');
+  const tls = {
+    ca: readFileSync(ca.certificate),
+    cert: readFileSync(client.certificate),
+    key: readFileSync(client.key),
+  };
+  const statusWith = async (headers = {}) =>
+    (await sendHttp(mixedModeNode.tcp, '/v1/kv/app/1', { headers, tls })).status;
+  assert.is(await statusWith(), 200);
+  for (const authorization of ['Bearer ', 'basic']) assert.is(await statusWith({ authorization }), 401);
   await root.auth.disable();
   await root.close();
 });

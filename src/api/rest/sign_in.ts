@@ -23,6 +23,11 @@ export const LOGIN_ROUTE: Route = jsonRoute({
   answer: component('Login', z.object({ token: z.string() })),
   async handle({ door: { service }, request, options }) {
     const { basic = '', token: earlier } = credentialsOf(request);
+    if (basic === '' && earlier === undefined)
+      throw new KvError(
+        'AUTH_FAILED',
+        'a login takes Basic authentication or a token; a certificate needs none',
+      );
     const { token } = await (earlier === undefined
       ? signIn(service, basic, options)
       : service.auth.renew(earlier, options));
@@ -44,6 +49,8 @@ export async function callOptionsOf(
 ): Promise<CallOptions> {
   const { basic, token } = credentialsOf(request);
   if (token !== undefined) return { ...base, identity: await service.auth.identify(token, base) };
+  // A scheme without credentials comes from an unset variable, and must not get the certificate's rights.
+  if (/^(basic|bearer)$/i.test(request.header('authorization')?.trim() ?? '')) return base;
   if (basic === undefined) return { ...base, identity: certificateUser(service, base.caller) };
   try {
     return { ...base, identity: (await signIn(service, basic, base)).identity };
