@@ -28,6 +28,7 @@ import { VERSION } from './foundation/version.ts';
 import { singleNodeIdentity } from './node/directory/founding.ts';
 import { KvorumNode } from './node/node.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
+import { refuseEmptyPath } from './storage/disk/foreign_directory.ts';
 import { MemoryDisk } from './storage/disk/memory_disk.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
 import { processMemory } from './storage/process_memory.ts';
@@ -194,6 +195,7 @@ function pathOf({ path, memory = false }: OpenOptions): string {
       'INVALID_ARGUMENT',
       'open needs a directory, open({ path }), or open({ memory: true })',
     );
+  refuseEmptyPath(path);
   // Resolve the path now, because the working directory may change later.
   return resolve(path);
 }

@@ -34,6 +34,7 @@ import { CallerRateLimiter } from './service/limits/caller_rates.ts';
 import { FailedLogins } from './service/limits/failed_logins.ts';
 import { QuotaRateLimiter } from './service/limits/quota_rate_limiter.ts';
 import { type Middleware, withMiddleware } from './service/pipeline.ts';
+import { refuseEmptyPath } from './storage/disk/foreign_directory.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
 import { processMemory } from './storage/process_memory.ts';
 import { maxCommandItems } from './wire/bytes/request_size.ts';
@@ -124,6 +125,7 @@ function checkedOptions(given: ServerOptions, extra: unknown): CheckedOptions {
   const { strict } = options;
   if (typeof options.path !== 'string')
     throw new KvError('INVALID_ARGUMENT', 'startServer needs a directory: startServer({ path })');
+  refuseEmptyPath(options.path);
   const founders = options.founders && FOUNDERS.check(options.founders, strict);
   return {
     ...options,

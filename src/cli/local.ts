@@ -17,6 +17,7 @@ import { resolveTransport } from '../connect.ts';
 import { isError, KvError } from '../foundation/errors.ts';
 import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../real_ports.ts';
+import { refuseEmptyPath, refuseForeignDirectory } from '../storage/disk/foreign_directory.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 import { enforceRightsWithRoot } from './admin/auth_commands.ts';
@@ -128,6 +129,7 @@ class LocalCluster {
   #finish: () => void = () => undefined;
 
   constructor(options: LocalOptions, certsDir: string | undefined) {
+    refuseEmptyPath(options.data);
     this.#options = options;
     this.#certsDir = certsDir;
     const count = positiveInteger('--nodes', options.nodes);
@@ -185,8 +187,6 @@ class LocalCluster {
   }
 
   async #refuseForeignData(): Promise<void> {
-    // Imported lazily, because other commands do not need these modules.
-    const { refuseForeignDirectory } = await import('../storage/disk/foreign_directory.ts');
     const disk = new NodeDisk();
     if (!this.#nodes.some(({ data }) => existsSync(join(data, 'node.json'))))
       await refuseForeignDirectory(disk, resolve(this.#options.data), true);

@@ -49,6 +49,43 @@ test('snapshot save writes through a link, keeps the access of the file, and ref
   }
 });
 
+test('snapshot save leaves the draft of another run alone, unless it was abandoned', async () => {
+  const server = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
+  const node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
+  try {
+    fs.mkdirSync(at('saved'));
+    const kept = ['daily.0123456789ab.part', 'daily.part', 'daily.x.part', 'other.0123456789ab.part'];
+    for (const name of [...kept, 'daily.ba9876543210.part']) fs.writeFileSync(at(`saved/${name}`), name);
+    for (const name of [...kept.slice(2), 'daily.ba9876543210.part'])
+      fs.utimesSync(at(`saved/${name}`), 1, 1);
+    const save = () => kvorum(['snapshot', 'save', at('saved/daily'), '--endpoints', node.clientAddress]);
+    for (const { status, stderr } of await Promise.all([save(), save()])) assert.is(status, 0, stderr);
+    assert.equal(fs.readdirSync(at('saved')).sort(), ['daily', ...kept]);
+    for (const name of kept) assert.is(fs.readFileSync(at(`saved/${name}`), 'utf8'), name);
+  } finally {
+    await node.stop();
+  }
+});
+
+test('refuses an empty path, a backup into a data directory, and a directory as a snapshot', async () => {
+  for (const start of [open, startServer])
+    await start({ path: '' }).then(
+      () => assert.unreachable('it opened'),
+      (error) => assert.match(error.message, /the path is empty/),
+    );
+  for (const [args, message] of [
+    [['serve', '--data', ''], /the path is empty/],
+    [['local', '--data', ''], /the path is empty/],
+    [['backup', 'start', '--to', at('node')], /is a node's data directory/],
+    [['restore', at('saved'), '--data', at('new')], /is a directory.*--from/],
+  ] as const) {
+    const { status, stderr } = await kvorum([...args]);
+    assert.is(status, 1, args.join(' '));
+    assert.match(stderr, message);
+  }
+  assert.not.ok(fs.existsSync(at('node/unfinished')));
+});
+
 test('restore fills the directory behind a link, with files of its owner', async () => {
   fs.mkdirSync(at('volume/lost+found'), { recursive: true });
   setAccess(at('volume'), 0o750);

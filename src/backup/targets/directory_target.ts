@@ -58,6 +58,14 @@ export class DirectoryTarget implements ArchiveTarget {
   /** Creates the directory if needed, and removes temporary files left by killed processes. */
   async prepare(): Promise<void> {
     await this.#run(STAGING_DIR, async (path) => {
+      const has = async (name: string): Promise<boolean> =>
+        (await stat(join(this.#path, name)).catch(ignoreNotFound)) !== undefined;
+      // An archive that was begun there goes on.
+      if ((await has('node.json')) && !(await has(STAGING_DIR)))
+        throw new KvError(
+          'INVALID_ARGUMENT',
+          `${this.#path} is a node's data directory: a backup needs its own`,
+        );
       await mkdir(path, { recursive: true, mode: DIRECTORY_MODE });
       const cutoffMs = this.#ports.clock.wallMs() - ABANDONED_MS;
       for (const name of await readdir(path)) {

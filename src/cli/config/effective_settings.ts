@@ -159,6 +159,8 @@ export function environmentSettings(environment: Environment): SettingsSource {
 /** Returns a warning for each variable that looks like a misspelled setting. */
 export function unknownVariables(environment: Environment): string[] {
   const known = acceptedNames().map(({ section, name }) => variableOf(section, name));
+  // Not the clients' other variables: KVORUM_PORT, which Kubernetes sets, resembles KVORUM_CERT.
+  known.push(...Object.values(NODE_VARIABLES), CONFIG_VARIABLE, CLIENT_VARIABLES.certsDir);
   return Object.keys(environment).flatMap((variable) => {
     if (!variable.startsWith(PREFIX) || known.includes(variable) || NON_SETTING_VARIABLES.includes(variable))
       return [];
@@ -169,7 +171,11 @@ export function unknownVariables(environment: Environment): string[] {
     );
     const suggestions =
       closest === undefined
-        ? known.filter((one) => one.endsWith(suffix) && !one.startsWith(variableOf(FORMER_SECTION, '')))
+        ? known.filter(
+            (one) =>
+              (one.endsWith(suffix) || one.startsWith(variable)) &&
+              !one.startsWith(variableOf(FORMER_SECTION, '')),
+          )
         : known.filter((one) => one.replaceAll('_', '') === closest);
     return suggestions.length === 0
       ? []

@@ -5,6 +5,7 @@
  * restore point, asks for confirmation and restores them.
  */
 
+import { statSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -135,6 +136,8 @@ function checkOptions(
     refuse('--prefix, --replace, --exact and --dry-run go with --into-cluster');
   if (file === undefined && from === undefined)
     refuse('restore what? Name a snapshot file, or an archive with --from');
+  if (file !== undefined && statSync(file, { throwIfNoEntry: false })?.isDirectory())
+    refuse(`${file} is a directory, not a snapshot file: name an archive with --from`);
   if (data === undefined) refuse('--data is missing: the directory to make');
   if (/^(\s*$|~)/.test(data!))
     refuse(`--data is ${JSON.stringify(data)}, which is empty or unexpanded: begin the path with / or ./`);
@@ -227,7 +230,7 @@ async function restorePrefixCommand(
       const restored = await restorePrefix(options);
       if (isJson) return printJson({ ...asJson(difference), ...restored });
       const { restored: back, deleted, skipped, revision } = restored;
-      print(`keys restored: ${back}, deleted: ${deleted}, at revision ${revision}`);
+      print(`keys restored: ${back}, deleted: ${deleted}${revision > 0 ? `, at revision ${revision}` : ''}`);
       if (skipped > 0) note(`written by others meanwhile, and left as they are: ${skipped}`);
     } finally {
       await past.close();

@@ -172,3 +172,9 @@ async function headerOf(disk: Disk, path: string): Promise<string> {
     throw error;
   }
 }
+
+/** An empty path is an unset variable, which would put a store into the working directory. */
+export function refuseEmptyPath(path: string): void {
+  if (path.trim() === '')
+    throw new KvError('INVALID_ARGUMENT', 'the path is empty: name a directory, or "." for the current one');
+}

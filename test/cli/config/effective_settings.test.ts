@@ -104,12 +104,16 @@ test('variables that were meant to be settings are told, those of others are not
     KVORUM_DATA: './data',
     KVORUM_PASSWORD: 'x',
     KVORUM_NODE_LOG_LEVEL: 'warn',
+    KVORUM_CERT_DIR: 'certs',
+    KVORUM_AUDIT_DIR: 'audit',
     LOG_LEVEL: 'warn',
   });
   assert.equal(told, [
     'KVORUM_LOG_LEVEL is no setting; did you mean KVORUM_NODE_LOG_LEVEL?',
     'KVORUM_NODE_LOGLEVEL is no setting; did you mean KVORUM_NODE_LOG_LEVEL?',
     'KVORUM_SERVER_CLIENT_LISTN is no setting; did you mean KVORUM_SERVER_CLIENT_LISTEN?',
+    'KVORUM_CERT_DIR is no setting; did you mean KVORUM_CERTS_DIR?',
+    'KVORUM_AUDIT_DIR is no setting; did you mean KVORUM_AUDIT_DIRECTORY?',
   ]);
 });
 
