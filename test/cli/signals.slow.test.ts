@@ -122,7 +122,7 @@ for (const [what, output] of [
 
 test('stops in order when SIGTERM arrives twice under a parent such as `local`', async () => {
   const probes = `127.0.0.1:${(await freePorts(1))[0]}`;
-  const env = { ...process.env, KVORUM_PROBES_LISTEN: probes, KVORUM_PROBES_DRAIN_MS: '2000' };
+  const env = { ...process.env, KVORUM_PROBES_LISTEN: probes, KVORUM_PROBES_DRAIN_MS: '4000' };
   const { args } = await nodePlace();
   const node = spawn(process.execPath, [UNMEASURED_MAIN, ...args], {
     env: { ...env, NODE_V8_COVERAGE: undefined },
@@ -130,9 +130,11 @@ test('stops in order when SIGTERM arrives twice under a parent such as `local`',
   });
   whenTestEnds(() => node.kill('SIGKILL'));
   await once(node, 'message', { signal: AbortSignal.timeout(WAIT_MS) });
+  const isStopping = async () => /stopping/.test(await (await fetch(`http://${probes}/readyz`)).text());
+  // The first fetch loads its HTTP client, which can take longer than the node drains.
+  assert.not.ok(await isStopping());
   node.kill('SIGTERM');
   // Two signals that are pending at once count as one.
-  const isStopping = async () => /stopping/.test(await (await fetch(`http://${probes}/readyz`)).text());
   await eventually('the node stops', async () => (await isStopping()) || undefined, WAIT_MS);
   node.kill('SIGTERM');
   await until(() => (node.exitCode ?? node.signalCode) !== null, 'the node ends', WAIT_MS);
