@@ -276,7 +276,7 @@ export class KvorumNode {
         if (readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks) this.#stallCount++;
         readyLoop.tick();
         if (this.#diskReserve.isReclaiming) this.#diskReserve.run();
-        if (this.#diskReserve.isReclaiming) this.#keepHouse();
+        if (this.#diskReserve.isReclaiming || this.#housekeeping.isDueEarly) this.#keepHouse();
       }),
       timers.every(SWEEP_MS, () => this.#sweep()),
       guardedTimers.every(DUTY_INTERVAL_MS, () => {

@@ -369,8 +369,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [
       {
-        find: 'await awaitSync(disk.syncDirectory(path));\n            await this.#extend(',
-        replace: 'await this.#extend(',
+        find: 'await awaitSync(disk.syncDirectory(path));\n            if (!segment.isRecycled)',
+        replace: 'if (!segment.isRecycled)',
       },
     ],
   },

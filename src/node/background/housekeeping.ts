@@ -81,6 +81,14 @@ export class Housekeeping {
     );
   }
 
+  /**
+   * True if a single node has flushed since the last round. An early round frees segments in time for the log
+   * to recycle them. Clusters keep the fixed interval, because `FollowerRetention` counts rounds as time.
+   */
+  get isDueEarly(): boolean {
+    return this.#isSingleNode && (this.#options.engine.durable?.index ?? 0) !== this.#durableIndex;
+  }
+
   get #isSingleNode(): boolean {
     return this.#options.applier.appliedConfiguration.members.length <= 1;
   }

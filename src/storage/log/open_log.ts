@@ -5,7 +5,8 @@ import { parentOf } from '../disk/disk.ts';
 import { closeAll, openSegmentFiles, Replay, readLog, repairLog } from './recovery/recovery.ts';
 import { DurableMark } from './segments/durable_mark.ts';
 import { encodeHeader } from './segments/format.ts';
-import { createSegmentFile, type Segment } from './segments/segment.ts';
+import type { Segment } from './segments/segment.ts';
+import { createSegmentFile, removeRecycledFiles } from './writer/segment_files.ts';
 
 interface OpenedLog {
   readonly replay: Replay;
@@ -44,12 +45,6 @@ export async function openLog(disk: Disk, path: string, ports: Ports): Promise<O
     throw error;
   }
   return { replay: new Replay(), segments: [await createLog(disk, path, ports)], mark };
-}
-
-/** Removes the obsolete segments that release 0.2.0 had kept for reuse when it crashed. */
-async function removeRecycledFiles(disk: Disk, path: string): Promise<void> {
-  for (const name of await disk.list(path))
-    if (name.endsWith('.recycled')) await disk.remove(`${path}/${name}`);
 }
 
 async function createLog(disk: Disk, path: string, ports: Ports): Promise<Segment> {

@@ -12,7 +12,6 @@ import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { entries, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
-import { type Recycling, recycleSegments } from './recycled_segments.ts';
 
 /**
  * Tracks acknowledged and submitted writes. The recovered log must contain all acknowledged writes, and only
@@ -208,11 +207,9 @@ test('large appends are written past the preallocated zeros, and a crash at any 
   await crashThroughout(run, clean.operations, options);
 });
 
-test('a crash at any operation of a log with recycled segments loses nothing, and revives no stale entry', async () => {
+test('a crash at any operation of a log that recycles its segments loses nothing, and revives no stale entry', async () => {
   const options = { segmentSizeBytes: 12_000, preallocateBytes: 512 };
-  let recycling: Recycling | undefined;
   const run = async (disk: MemoryDisk, witness: DurabilityOracle): Promise<void> => {
-    recycling = recycleSegments(disk);
     const log = await openLog(disk, options);
     for (let i = 1; i <= 44; i++) {
       // Equal sizes put stale records exactly where recovery expects the next one.
@@ -225,7 +222,7 @@ test('a crash at any operation of a log with recycled segments loses nothing, an
   };
   const clean = new MemoryDisk();
   await run(clean, new DurabilityOracle());
-  assert.ok(recycling!.reused >= 5, 'five segments were recycled');
+  assert.ok(clean.counts.get('rename')! >= 10, 'five segments were recycled');
   await crashThroughout(run, clean.operations, options);
 });
 

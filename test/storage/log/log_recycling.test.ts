@@ -1,4 +1,4 @@
-/** Tests that logs of release 0.2.0 open whole, although their reused files hold stale records. */
+/** Tests when the log reuses the files of obsolete segments, and that their stale records stay invisible. */
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
@@ -6,7 +6,6 @@ import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { contents, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
-import { recycleSegments } from './recycled_segments.ts';
 
 const OPTIONS = { segmentSizeBytes: 12_000, preallocateBytes: 512 };
 
@@ -21,51 +20,108 @@ async function names(disk: MemoryDisk, ending: string): Promise<string[]> {
 }
 
 /** Opens a log, fills more than six segments and cuts them off. */
-async function cutLog(disk: MemoryDisk) {
+async function cutLog(disk: MemoryDisk, sizeBytes = 2000) {
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ...OPTIONS, ports });
-  await append(log, 40);
+  await append(log, 80_000 / sizeBytes, sizeBytes);
   await log.cut(log.lastIndex());
   return { log, ports };
 }
 
-test('truncates stale records and removes kept files when it opens a recycled log after a crash', async () => {
+test('four obsolete files are kept, later segments take them, and the rest go after five seconds', async () => {
   const disk = new MemoryDisk();
-  const recycling = recycleSegments(disk);
-  const { log } = await cutLog(disk);
-  await append(log, 13);
-  assert.ok(recycling.reused >= 2);
-  const kept = await disk.open(`${LOG_PATH}/${(await names(disk, '.log'))[0]}.recycled`, 'create');
-  kept.writeSync([recycling.kept[0]!], 0);
-  await kept.sync();
-  await disk.syncDirectory(LOG_PATH);
-  const written = contents(log);
-  disk.crash('all', seeded(1));
-  const found = await verifyLog(disk, LOG_PATH);
-  assert.equal(
-    found.map(({ severity }) => severity),
-    ['tornTail'],
-  );
-  assert.is((await names(disk, '.recycled')).length, 1);
-  const reopened = await openLog(disk, OPTIONS);
-  assert.equal(contents(reopened), written);
+  const { log, ports } = await cutLog(disk);
+  assert.is((await names(disk, '.recycled')).length, 4);
+  await append(log, 10);
+  assert.is((await names(disk, '.recycled')).length, 2);
+  await ports.advance(5_000);
   assert.equal(await names(disk, '.recycled'), []);
-  await reopened.close();
-  assert.equal(await verifyLog(disk, LOG_PATH), []);
+  await log.close();
+  assert.is(ports.pendingTimers, 0);
+});
+
+test('nothing is kept under small synced appends, or on a disk with little room', async () => {
+  for (const [disk, sizeBytes] of [
+    [new MemoryDisk(), 200],
+    [new MemoryDisk({ capacityBytes: 100 * 1024 * 1024 }), 2000],
+  ] as const) {
+    const { log } = await cutLog(disk, sizeBytes);
+    assert.ok(log.firstIndex() > 30);
+    assert.equal(await names(disk, '.recycled'), []);
+    await log.close();
+  }
+});
+
+test('synced appends that still get zeros ahead recycle files from 8 KiB on', async () => {
+  for (const [sizeBytes, kept] of [
+    [6000, 0],
+    [10_000, 4],
+  ] as const) {
+    const disk = new MemoryDisk();
+    const options = { segmentSizeBytes: 200_000, preallocateBytes: 65_536 };
+    const log = await openLog(disk, options);
+    await append(log, 200, sizeBytes);
+    await log.cut(log.lastIndex());
+    assert.is((await names(disk, '.recycled')).length, kept);
+    await append(log, 120, sizeBytes);
+    assert.equal(await names(disk, '.recycled'), []);
+    const written = contents(log);
+    disk.crash('none', seeded(1));
+    const reopened = await openLog(disk, options);
+    assert.equal(contents(reopened), written);
+    await reopened.close();
+  }
+});
+
+test('a close leaves no kept file and no stale record; after a crash they are a torn tail', async () => {
+  for (const crashes of [false, true]) {
+    const disk = new MemoryDisk();
+    const { log } = await cutLog(disk);
+    await append(log, 13);
+    const written = contents(log);
+    if (crashes) disk.crash('all', seeded(1));
+    else await log.close();
+    const found = await verifyLog(disk, LOG_PATH);
+    assert.equal(
+      found.map(({ severity }) => severity),
+      crashes ? ['tornTail'] : [],
+    );
+    assert.is((await names(disk, '.recycled')).length > 0, crashes);
+    const reopened = await openLog(disk, OPTIONS);
+    assert.equal(contents(reopened), written);
+    assert.equal(await names(disk, '.recycled'), []);
+    await reopened.close();
+  }
+});
+
+test('an append to a recycled file overwrites its last page whole, so the kernel need not read it', async () => {
+  const options = { segmentSizeBytes: 100_000, preallocateBytes: 4096 };
+  const disk = new MemoryDisk();
+  const log = await openLog(disk, options);
+  await append(log, 60, 5000);
+  await log.cut(log.lastIndex());
+  const before = await names(disk, '.log');
+  await append(log, 25, 5000);
+  const path = `${LOG_PATH}/${(await names(disk, '.log')).find((name) => !before.includes(name))}`;
+  for (const sizeBytes of [5000, 300, 400, 3000, 9000]) {
+    const data = Buffer.alloc(sizeBytes, `${sizeBytes} B`);
+    await log.append(undefined, [{ ...entry(log.lastIndex() + 1, 1), data }], true);
+    const bytes = Buffer.from(await disk.readFile(path));
+    const end = bytes.lastIndexOf(data) + sizeBytes;
+    const pageEnd = Math.ceil(end / 4096) * 4096;
+    assert.not.ok(bytes.subarray(end, pageEnd).some(Boolean));
+    assert.ok(bytes.subarray(pageEnd, pageEnd + 64).some(Boolean), 'the next page is still stale');
+  }
+  await log.close();
 });
 
 test('damage in a recycled segment is refused, and is all that a check reports', async () => {
   const disk = new MemoryDisk();
-  const recycling = recycleSegments(disk);
   const { log } = await cutLog(disk);
   // Larger entries than before end each segment earlier, in the middle of a stale record.
   await append(log, 14, 3100);
-  assert.ok(recycling.reused >= 3);
-  const path = `${LOG_PATH}/${(await names(disk, '.log')).at(-3)}`;
-  // An orderly close left no stale records in the last segments.
-  recycling.kept.length = 0;
-  await append(log, 8, 3100);
   await log.close();
+  const path = `${LOG_PATH}/${(await names(disk, '.log')).at(-3)}`;
   const file = await disk.open(path, 'open');
   file.writeSync([new Uint8Array(8).fill(255)], 1000);
   await file.close();
@@ -74,7 +130,7 @@ test('damage in a recycled segment is refused, and is all that a check reports',
   assert.is(await openLog(disk, OPTIONS).catch((error) => error.code), 'CORRUPT');
 });
 
-test('a copy-on-write disk that fills up at any step after a cut delays appends, and loses none', async () => {
+test('a copy-on-write disk that fills up at any step of recycling delays appends, and loses none', async () => {
   for (let step = 1; step <= 30; step++) {
     const disk = new MemoryDisk();
     const { log, ports } = await cutLog(disk);

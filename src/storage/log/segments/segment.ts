@@ -5,12 +5,15 @@
  * Invariants:
  * - `end` is the offset after the last record and only grows.
  * - [end, allocatedEnd) is preallocated, so an append there needs no new disk space and its fdatasync writes
- *   no metadata. It holds zeros.
+ *   no metadata. It holds zeros, or stale records if the file is recycled.
  */
 import { isError, KvError, messageOf } from '../../../foundation/errors.ts';
-import type { Ports } from '../../../foundation/ports.ts';
-import { type Disk, DiskError, type DiskFile } from '../../disk/disk.ts';
-import { HEADER_BYTES, type SegmentName, segmentName } from './format.ts';
+import { DiskError, type DiskFile } from '../../disk/disk.ts';
+import { HEADER_BYTES, type SegmentName } from './format.ts';
+
+const PAGE_BYTES = 4096;
+/** Appends below a page add this many zeros at a time, because a write of several buffers costs more. */
+const ZEROS = new Uint8Array(8 * PAGE_BYTES);
 
 export class Segment {
   readonly name: string;
@@ -21,6 +24,9 @@ export class Segment {
   position: number;
   end: number;
   allocatedEnd: number;
+  isRecycled = false;
+  /** In a recycled file, the end of the pages that appends have overwritten whole. */
+  #overwrittenEnd = 0;
 
   constructor(name: SegmentName, file: DiskFile, position = 0, end = HEADER_BYTES, allocatedEnd = 0) {
     this.name = name.name;
@@ -40,18 +46,18 @@ export class Segment {
   get availableBytes(): number {
     return Math.max(0, this.allocatedEnd - this.end);
   }
-}
 
-/** Creates an empty segment file with a unique, randomly salted name. */
-export async function createSegmentFile(
-  disk: Disk,
-  path: string,
-  sequence: number,
-  ports: Ports,
-): Promise<Segment> {
-  const salt = ports.random.bytes(4).reduce((sum, byte) => sum * 256 + byte, 0);
-  const name = segmentName(sequence, salt);
-  return new Segment(name, await disk.open(`${path}/${name.name}`, 'create'));
+  /**
+   * Returns the buffers to write for an append of `bytes`. In a recycled file, zeros fill up its last page:
+   * before it overwrites part of a page, the kernel reads that page from the disk unless it is cached.
+   */
+  toWholePages(parts: readonly Uint8Array[], bytes: number, maxZeros: number): readonly Uint8Array[] {
+    const end = this.end + bytes;
+    if (!this.isRecycled || end <= this.#overwrittenEnd || end >= this.allocatedEnd) return parts;
+    const step = Math.min(bytes < PAGE_BYTES ? ZEROS.length : PAGE_BYTES, maxZeros);
+    this.#overwrittenEnd = Math.min(Math.ceil(end / step) * step, this.allocatedEnd);
+    return [...parts, ZEROS.subarray(0, this.#overwrittenEnd - end)];
+  }
 }
 
 /** Wraps any non-KvError as STORAGE_FAILED, keeping the original as the cause and in the message. */

@@ -264,7 +264,8 @@ export class LogWriter implements SealableLog {
     if (withCommit) this.#encodeHardState();
     for (let i = 0; i < entries.length; i++) encoder.entry(entries[i]!);
     if (mark !== undefined) encoder.record(mark.kind, mark.index, mark.term, mark.data);
-    const outcome = writeUnlessFull(segment.file, encoder.finish(), segment.end);
+    const parts = segment.toWholePages(encoder.finish(), total, this.#options.preallocateBytes);
+    const outcome = writeUnlessFull(segment.file, parts, segment.end);
     if (outcome !== 'written') {
       this.#isTorn = outcome === 'torn';
       this.#commitPending ||= withCommit;
@@ -407,6 +408,7 @@ export class LogWriter implements SealableLog {
     await this.commit.durable();
     await this.markDurable();
     await this.space.stop();
+    await this.space.trim().catch((error: unknown) => this.fail(error));
     if (this.failure !== undefined) throw this.failure;
   }
 

@@ -3,7 +3,7 @@
  * segment.
  *
  * If appends are large or unsynced and the disk has ample space, zeroing costs more than it saves. Appends
- * then extend the file past `allocatedEnd`.
+ * then extend the file past `allocatedEnd`. Recycled segments need no zeros either.
  *
  * Invariants:
  * - Zeroing never overlaps an append. Zeros go past `allocatedEnd`, and appends go there only while that
@@ -17,7 +17,8 @@ import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { removeFile } from '../recovery/recovery.ts';
 import { HEADER_BYTES } from '../segments/format.ts';
-import { awaitSync, createSegmentFile, isNoSpace, type Segment } from '../segments/segment.ts';
+import { awaitSync, isNoSpace, type Segment } from '../segments/segment.ts';
+import { SegmentFiles } from './segment_files.ts';
 
 const RETRY_MS = 1000;
 /** Poll interval for callers that wait for space while no preallocation runs, as during a reset. */
@@ -28,8 +29,12 @@ const ZEROS = new Uint8Array(MAX_STEP_BYTES);
 const RESERVE_BYTES = 64 * 1024;
 /** From this append size on, writing every byte twice costs more than preallocation saves. */
 const LARGE_APPEND_BYTES = 64 * 1024;
+/** From this append size on, segments fill fast enough for recycling, which spares them the zeros. */
+const RECYCLING_APPEND_BYTES = 8 * 1024;
 /** With this much free space, the disk is assumed not to fill up before the next check a second later. */
 const AMPLE_FREE_BYTES = 256 * 1024 * 1024;
+/** The log recycles files only if the disk has ample space beyond this many segments. */
+const RECYCLING_SEGMENTS = 8;
 /**
  * Small unsynced appends extend the file by this many zeros at a time. The kernel then allocates their pages
  * together, which saves more than the zeros cost.
@@ -58,6 +63,7 @@ export class SegmentSpace {
   /** Space reserved for hard states, so that elections still work when entries no longer fit. */
   readonly reserveBytes: number;
   spare: Segment | undefined;
+  readonly files: SegmentFiles;
   #current: Segment;
   #nextSequence: number;
   #wantedBytes = 0;
@@ -100,6 +106,7 @@ export class SegmentSpace {
     this.#nextSequence = current.sequence + 1;
     this.#onSpace = onSpace;
     this.#onFailure = onFailure;
+    this.files = new SegmentFiles(options, onFailure);
     this.#stepBytes = Math.max(1024, Math.min(MAX_STEP_BYTES, Math.floor(preallocateBytes / 4)));
     // Without an fdatasync per append, zeros only reserve space, so treat every append as large.
     this.#largeBytes = options.durability === 'fsync' ? Math.min(LARGE_APPEND_BYTES, preallocateBytes) : 0;
@@ -223,6 +230,13 @@ export class SegmentSpace {
     return true;
   }
 
+  /** True if the log should recycle the next obsolete segment instead of deleting it. */
+  get recycles(): boolean {
+    const heldBytes = RECYCLING_SEGMENTS * this.#options.segmentSizeBytes;
+    if (this.#averageAppendBytes < Math.min(this.#largeBytes, RECYCLING_APPEND_BYTES)) return false;
+    return !this.#stopped && this.files.canKeep && this.hasAmpleSpace(heldBytes);
+  }
+
   /** Requests space for a pending append of `bytes`. */
   request(bytes: number): void {
     this.#wantedBytes = Math.max(this.#wantedBytes, bytes);
@@ -282,6 +296,23 @@ export class SegmentSpace {
     await this.#work;
   }
 
+  /**
+   * Truncates the stale records of recycled segments, which the next start would take for a torn write.
+   * REQUIRES: `stop` has resolved, and the writer has made its last append.
+   */
+  async trim(): Promise<void> {
+    for (const segment of [this.#current, this.spare]) {
+      if (!segment?.isRecycled) continue;
+      try {
+        await segment.file.truncate(segment.end);
+      } catch (error) {
+        // Recovery truncates them instead.
+        if (!isNoSpace(error)) throw error;
+      }
+      await awaitSync(segment.file.sync());
+    }
+  }
+
   resume(current: Segment): void {
     this.#current = current;
     this.#stopped = false;
@@ -296,11 +327,12 @@ export class SegmentSpace {
    * full.
    */
   async create(): Promise<Segment> {
-    const { disk, path, ports, preallocateBytes, segmentSizeBytes } = this.#options;
-    const segment = await createSegmentFile(disk, path, this.#nextSequence, ports);
+    const { disk, path, preallocateBytes, segmentSizeBytes } = this.#options;
+    const segment = await this.files.next(this.#nextSequence);
     try {
       await awaitSync(disk.syncDirectory(path));
-      await this.#extend(segment, Math.min(preallocateBytes, segmentSizeBytes, this.#stepBytes));
+      if (!segment.isRecycled)
+        await this.#extend(segment, Math.min(preallocateBytes, segmentSizeBytes, this.#stepBytes));
     } catch (error) {
       if (isNoSpace(error)) {
         await segment.file.close();
@@ -402,7 +434,7 @@ export class SegmentSpace {
 function ignore(): void {}
 
 /**
- * Deletes segments that are no longer part of the log.
+ * Deletes or recycles segments that are no longer part of the log.
  *
  * Invariants:
  * - Segments are removed oldest first, and each removal is durable before the next, so a crash leaves no gap.
@@ -430,7 +462,8 @@ export class ObsoleteSegments {
     try {
       for (let segment = this.#segments[0]; segment !== undefined; segment = this.#segments[0]) {
         await this.#space.release(segment);
-        await removeFile(this.#disk, this.#path, segment.file.path, segment.file);
+        if (this.#space.recycles) await this.#space.files.keep(segment);
+        else await removeFile(this.#disk, this.#path, segment.file.path, segment.file);
         this.#segments.shift();
       }
     } catch (error) {
@@ -440,5 +473,6 @@ export class ObsoleteSegments {
 
   async close(): Promise<void> {
     for (const segment of this.#segments) await segment.file.close();
+    await this.#space.files.clear();
   }
 }
