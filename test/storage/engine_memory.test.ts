@@ -1,9 +1,10 @@
-/** Tests when the engine returns idle memory. */
+/** Tests when the engine maps a memtable's pages ahead of the writes, and when it returns idle memory. */
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { IDLE_MS } from '../../src/storage/engine/engine_layers.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
+import type { MemoryTail } from '../../src/storage/memtable/touch_pages.ts';
 import { InlineRunner } from '../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../suite.ts';
@@ -16,8 +17,9 @@ const keyOf = (n: number) => Buffer.from(`\u0001${String(n).padStart(6, '0')}`);
 
 async function createFixture(memtableSizeBytes: number) {
   const [ports, disk] = [new SteppedPorts(), new MemoryDisk()];
-  const seen = { stops: 0, discarded: 0 };
+  const seen = { prefaults: [] as MemoryTail[], stops: 0, discarded: 0 };
   const runner = Object.assign(new InlineRunner({ disk }), {
+    prefault: (tail: MemoryTail) => void seen.prefaults.push(tail),
     stopIfIdle: () => void seen.stops++,
   });
   const tree = await TablesTree.open({ disk, path: '/tree', ports, runner });
@@ -43,6 +45,26 @@ async function createFixture(memtableSizeBytes: number) {
   };
   return { engine, seen, write, wait };
 }
+
+test('fast writes have each new memtable prefaulted once, and only its unused part', async () => {
+  const { engine, seen, write } = await createFixture(8 * MIB);
+  await write(5, 2);
+  assert.is(seen.prefaults.length, 1);
+  assert.ok(seen.prefaults[0]!.fromByte > 4 * MIB);
+  await write(30, 2);
+  assert.is(seen.prefaults.length, 2, 'two memtables take turns');
+  assert.is.not(seen.prefaults[0]!.memory, seen.prefaults[1]!.memory);
+  assert.ok(seen.prefaults[1]!.fromByte < MIB);
+  await engine.close();
+});
+
+test('slow writes get no memory ahead of their data, and no memtable that they filled is prefaulted', async () => {
+  const { engine, seen, write } = await createFixture(8 * MIB);
+  await write(17, 100);
+  await write(17, 2);
+  assert.is(seen.prefaults.length, 0);
+  await engine.close();
+});
 
 test('a retained memtable and the flush thread go half a minute after the last freeze; all data stays', async () => {
   const { engine, seen, write, wait } = await createFixture(MIB);

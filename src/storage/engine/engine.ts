@@ -32,6 +32,7 @@ import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers } from './engine_
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
+import { MemtablePrefault } from './memtable_prefault.ts';
 import { NEWEST, Prefetch } from './prefetch.ts';
 import { memtablePressure, SpaceGate, WriteThrottle } from './write_throttle.ts';
 
@@ -76,6 +77,7 @@ export class StorageEngine implements Engine {
   /** Bytes written since the last throttle update. */
   #bytesSinceUpdate = 0;
   #active: Memtable;
+  readonly #prefault: MemtablePrefault;
   readonly #idleMemory: IdleMemory;
   #compactRevision = 0;
   /** The log index of the last memtable freeze, initially the tree's durable index. */
@@ -104,6 +106,7 @@ export class StorageEngine implements Engine {
     this.#active = this.#layers.active;
     this.#layers.ceiling = tree.largestKey?.();
     this.#prefetch = new Prefetch(tree, this.#layers, this, options.maxLoadedBytes);
+    this.#prefault = new MemtablePrefault((tail) => tree.prefault?.(tail));
     this.#idleMemory = new IdleMemory(this.#layers, pool, tree);
     this.#frozenIndex = tree.durable?.index ?? 0;
     this.#queue = new FlushQueue({
@@ -307,13 +310,15 @@ export class StorageEngine implements Engine {
 
   /** Updates the write throttle from the flush and compaction backlog. */
   #updateThrottle(): void {
+    const nowMs = this.#clock.monotonicMs();
+    this.#prefault.written(this.#active, this.#bytesSinceUpdate, nowMs);
     this.#bytesSinceUpdate = 0;
     const { usedBytes, sizeBytes } = this.#active;
     if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.prepareFreeze();
     const waiting = this.#layers.awaitingFlush.length;
     const own = memtablePressure(waiting, usedBytes / sizeBytes, this.#maxFrozenMemtables);
     const pressure = Math.max(own, this.#tree.pressure ?? 0, this.spaceGate.pressure);
-    this.#throttle.update(pressure, this.#clock.monotonicMs());
+    this.#throttle.update(pressure, nowMs);
   }
 
   #assertUsable(): void {
@@ -322,6 +327,7 @@ export class StorageEngine implements Engine {
 
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
     this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);
+    this.#prefault.rotated(this.#active, this.#layers.active);
     this.#active = this.#layers.active;
     this.#frozenIndex = index;
   }

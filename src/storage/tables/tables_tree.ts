@@ -25,6 +25,7 @@ import {
   type VersionsRequest,
 } from '../../foundation/record.ts';
 import type { Disk } from '../disk/disk.ts';
+import type { MemoryTail } from '../memtable/touch_pages.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
@@ -193,6 +194,10 @@ export class TablesTree implements Tree {
   largestKey(): Uint8Array {
     const tables = this.#store.levels.all();
     return tables.length === 0 ? new Uint8Array(0) : spanOf(tables).largestKey;
+  }
+
+  prefault(tail: MemoryTail): void {
+    this.#runner.prefault?.(tail);
   }
 
   releaseIdleMemory(): void {

@@ -25,6 +25,7 @@ import {
 import { WorkerRunner } from '../../../src/storage/tables/jobs/worker_runner.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
+import { createWasmMemory } from '../../../src/storage/wasm_module.ts';
 import { test } from '../../suite.ts';
 import { flushMemtable, keyOf, NEWEST, outcome, records, SMALL_SETTINGS, stateAt } from './tree_lab.ts';
 
@@ -140,6 +141,23 @@ test('an idle thread stops, one with a job does not, and the next job starts ano
       threads.map(({ threadId }) => threadId),
       [-1, -1],
     );
+  });
+});
+
+test('prefaulting changes no byte of a memory that is written meanwhile', async () => {
+  await onRealDisk(async (directory) => {
+    const runner = new WorkerRunner();
+    const memory = createWasmMemory(1024 * 1024, 1024 * 1024);
+    const bytes = new Uint8Array(memory.buffer);
+    for (let n = 0; n < 2_000; n++) runner.prefault({ memory, fromByte: 0 });
+    let isDone = false;
+    const flushed = runner.flush(flushJob(directory, memtableOf(0, 1, 1), 1)).finally(() => (isDone = true));
+    for (let round = 0; !isDone; round++) {
+      for (let at = 0; at < bytes.length; at += 4096) assert.is(bytes[at]!++, round % 256);
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+    await flushed;
+    await runner.close();
   });
 });
 

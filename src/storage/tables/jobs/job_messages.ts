@@ -7,6 +7,7 @@
  */
 import { ERROR_CODES, type ErrorCode, isError, KvError } from '../../../foundation/errors.ts';
 import { DiskError, type DiskErrorCode } from '../../disk/disk.ts';
+import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';
 import type { FlushJob, MergeJob } from './job_runner.ts';
 
@@ -16,6 +17,7 @@ export type ToWorker =
   /** The rate limiter has granted the bytes that a merge requested. */
   | { readonly type: 'granted'; readonly id: number }
   | { readonly type: 'cancel'; readonly id: number }
+  | { readonly type: 'prefault'; readonly tail: MemoryTail }
   | { readonly type: 'close' };
 
 export type FromWorker =

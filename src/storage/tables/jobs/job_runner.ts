@@ -11,6 +11,7 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
+import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import { TimeSlice } from '../../time_slice.ts';
 import type { WasmMemory } from '../../wasm_module.ts';
 import type { TableInfo, TableOptions } from '../format/format.ts';
@@ -70,6 +71,8 @@ export interface JobRunner {
    * @throws Also KvError CANCELLED, or CORRUPT naming an input file.
    */
   merge(job: MergeJob, control: MergeControl): Promise<TableInfo[]>;
+  /** Maps a memory's pages, if the runner has a thread for that. Best effort. */
+  prefault?(tail: MemoryTail): void;
   /** Stops the runner's thread if it has had no work since the last call. The next job starts another. */
   stopIfIdle?(): void;
   /** REQUIRES: every job has ended or is about to end. */

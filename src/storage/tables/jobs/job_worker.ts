@@ -12,6 +12,7 @@ import { parentPort } from 'node:worker_threads';
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
+import { touchPages } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';
 import { type FromWorker, serializeError, type ToWorker } from './job_messages.ts';
 import { InlineRunner, type MergeControl } from './job_runner.ts';
@@ -84,6 +85,9 @@ port.on('message', (message: ToWorker) => {
       break;
     case 'cancel':
       merges.get(message.id)?.settle(true);
+      break;
+    case 'prefault':
+      touchPages(message.tail);
       break;
     case 'close':
       // Ends only this thread. Deno lacks `port.close`.

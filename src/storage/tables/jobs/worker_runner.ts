@@ -16,6 +16,7 @@ import { Worker } from 'node:worker_threads';
 import { KvError, messageOf } from '../../../foundation/errors.ts';
 import { workerFile } from '../../../foundation/worker_file.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
+import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';
 import { deserializeError, type FromWorker, type ToWorker } from './job_messages.ts';
 import {
@@ -81,6 +82,23 @@ export class WorkerRunner implements JobRunner {
     );
   }
 
+  prefault(tail: MemoryTail): void {
+    this.#sendPrefault(tail).catch(() => {
+      // Without a worker the writer maps the pages itself. The next job retries the start and reports it.
+    });
+  }
+
+  async #sendPrefault(tail: MemoryTail): Promise<void> {
+    if (this.#lacksCode) await loadBundledCode();
+    if (this.#closing || this.#fatalError !== undefined) return;
+    this.#worker ??= this.#start();
+    this.#send({ type: 'prefault', tail });
+  }
+
+  get #lacksCode(): boolean {
+    return this.#script === undefined && bundledCode === undefined;
+  }
+
   stopIfIdle(): void {
     const isIdle = !this.#wasBusy && this.#jobs.size === 0;
     if (isIdle && !this.#closing && this.#fatalError === undefined) {
@@ -109,7 +127,7 @@ export class WorkerRunner implements JobRunner {
   ): Promise<TableInfo[]> {
     if (this.#closing) throw new KvError('CLOSED', 'the tree is closed');
     if (this.#fatalError !== undefined) throw this.#fatalError;
-    if (this.#script === undefined) bundledCode ??= (await import('./job_worker_code.js')).code;
+    if (this.#lacksCode) await loadBundledCode();
     try {
       this.#worker ??= this.#start();
     } catch (error) {
@@ -212,6 +230,10 @@ export class WorkerRunner implements JobRunner {
     if (this.#closing || shouldRef) this.#worker?.ref();
     else this.#worker?.unref();
   }
+}
+
+async function loadBundledCode(): Promise<void> {
+  bundledCode = (await import('./job_worker_code.js')).code;
 }
 
 function warnInlineFallback(error: unknown): void {

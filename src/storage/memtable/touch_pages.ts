@@ -1,0 +1,20 @@
+/**
+ * Makes the operating system map the pages of a shared memory, without changing a byte. Another thread may
+ * write to the memory meanwhile. A compare-and-swap of zero with zero cannot overwrite its data.
+ */
+import type { WasmMemory } from '../wasm_module.ts';
+
+/** The smallest page size of any supported system. */
+const PAGE_BYTES = 4096;
+
+/** The part of a memory from an offset to its present end. */
+export interface MemoryTail {
+  readonly memory: WasmMemory;
+  readonly fromByte: number;
+}
+
+export function touchPages({ memory, fromByte }: MemoryTail): void {
+  const bytes = new Uint8Array(memory.buffer);
+  // `Atomics.add` would read first, so that each page faults twice and interrupts the other threads.
+  for (let at = fromByte; at < bytes.length; at += PAGE_BYTES) Atomics.compareExchange(bytes, at, 0, 0);
+}
