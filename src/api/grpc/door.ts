@@ -95,6 +95,7 @@ export class EtcdDoor {
       requestTimeoutMs: REQUEST_TIMEOUT_MS,
     };
     const httpHandler = gateway({
+      ports,
       service,
       strict: options.strict,
       maxValues: maxRequestValues(limits),

@@ -4,9 +4,11 @@
  *
  * The gateway also serves `/version`, `/metrics` and the health endpoints.
  */
+
 import { KnownOptions } from '../../client/requests/known_options.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { PROMETHEUS_TYPE } from '../../foundation/observability/metrics/registry.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Alarm } from '../../kv/model/command.ts';
 import { type Caller, callerOf } from '../../service/caller.ts';
@@ -54,7 +56,13 @@ const HTTP_STATUS: Partial<Record<Code, number>> = {
   [CODE.UNAUTHENTICATED]: 401,
 };
 
+/** Decoding and parsing a larger body each take long enough to delay other requests. */
+const STEPWISE_BYTES = 4 * 1024 * 1024;
+/** Long enough to accept a connection and answer its request. */
+const PAUSE_MS = 5;
+
 interface GatewayOptions {
+  readonly ports: Ports;
   readonly service: Service;
   /** Refuses unknown fields instead of warning of them. */
   readonly strict?: boolean | undefined;
@@ -72,6 +80,19 @@ interface GatewayOptions {
 
 export function gateway(options: GatewayOptions): HttpHandler {
   const { methods, life = NodeLifecycle.of(options.service) } = options;
+  const pause = (): Promise<void> => new Promise((resolve) => options.ports.timers.after(PAUSE_MS, resolve));
+  let lastLarge: Promise<unknown> = Promise.resolve();
+  /** Takes the largest bodies one at a time, and lets other requests run between the steps. */
+  const readLarge = (body: Buffer, parse: (json: JsonText) => void): Promise<void> => {
+    const done = lastLarge.then(async () => {
+      await pause();
+      const json = measuredText(options, body);
+      await pause();
+      parse(json);
+    });
+    lastLarge = Promise.allSettled([done]);
+    return done;
+  };
   return (request, reply) => {
     try {
       const page = routePage(options, life, request);
@@ -84,9 +105,13 @@ export function gateway(options: GatewayOptions): HttpHandler {
       for (const [name, value] of request.query) NO_PARAMETERS.checkName(name, value, options.strict);
       const context = new JsonContext(request);
       const { body } = request;
-      if (!(body instanceof Promise)) return call(options, method, context, body, reply);
+      const begin = (json: JsonText): void => call(options, method, context, json, reply);
+      if (!(body instanceof Promise)) return begin(measuredText(options, body));
       admitCaller(options.service, context)
-        .then(async () => call(options, method, context, await body, reply))
+        .then(() => body)
+        .then((bytes) =>
+          bytes.length > STEPWISE_BYTES ? readLarge(bytes, begin) : begin(measuredText(options, bytes)),
+        )
         .catch((error: unknown) => fail(options, reply, error));
     } catch (error) {
       fail(options, reply, error);
@@ -98,10 +123,10 @@ function call(
   options: GatewayOptions,
   method: Method,
   context: JsonContext,
-  body: Buffer,
+  json: JsonText,
   reply: HttpResponse,
 ): void {
-  const messages = parseMessages(options, method, body);
+  const messages = parseMessages(options, method, json);
   if (method.kind === 'stream') new JsonStreamCall(options, method, context, reply).begin(messages);
   else callUnary(options, method, messages[0] ?? fromJson(method.request, {}), context, reply);
 }
@@ -266,19 +291,29 @@ class JsonStreamCall implements StreamCall<object> {
   }
 }
 
+interface JsonText {
+  readonly text: string;
+  readonly hasLongNumber: boolean;
+}
+
+/** @throws KvError TOO_MANY_OPERATIONS, INVALID_ARGUMENT */
+function measuredText({ maxValues }: GatewayOptions, body: Buffer): JsonText {
+  const hasLongNumber = measureJson(body, maxValues);
+  return { text: body.toString('utf8').trim(), hasLongNumber };
+}
+
 /**
  * Parses a body that holds one JSON message, or one per line.
  * @throws KvError INVALID_ARGUMENT
  */
 function parseMessages(
-  { strict, maxValues }: GatewayOptions,
+  { strict }: GatewayOptions,
   method: Method,
-  body: Buffer,
+  { text, hasLongNumber }: JsonText,
 ): GenericMessage[] {
-  measureJson(body, maxValues);
-  const text = body.toString('utf8').trim();
   if (text === '') return [];
-  const values = parseJson(text) ?? parseLines(text);
+  const parse = hasLongNumber ? parseExactJson : JSON.parse;
+  const values = parseJson(text, parse) ?? parseLines(text, parse);
   const list = Array.isArray(values) ? values : [values];
   if (list.length > (method.kind === 'unary' ? 1 : MAX_REQUESTS))
     throw new KvError('INVALID_ARGUMENT', 'too many messages in one request');
@@ -301,19 +336,19 @@ function fieldsOf(type: AnyMessageType): KnownOptions {
   return knownFields.get(type)!;
 }
 
-function parseLines(text: string): unknown[] {
+function parseLines(text: string, parse: (text: string) => unknown): unknown[] {
   // The caller rejects a list that exceeds the limit.
   return text.split('\n', MAX_REQUESTS + 1).map((line) => {
-    const value = parseJson(line);
+    const value = parseJson(line, parse);
     if (value === undefined) throw new KvError('INVALID_ARGUMENT', 'the body is not JSON');
     return value;
   });
 }
 
 /** Returns undefined if the text is not valid JSON. */
-function parseJson(text: string): unknown {
+function parseJson(text: string, parse: (text: string) => unknown): unknown {
   try {
-    const value = parseExactJson(text);
+    const value = parse(text);
     // Wrap an array, so that it is treated as a single message and rejected.
     return Array.isArray(value) ? [value] : value;
   } catch {
@@ -462,7 +497,6 @@ const hasAlarm = (service: Service, type: Alarm['type']): boolean =>
   service.status().alarms.some((alarm) => alarm.type === type);
 
 /** An integer with fewer than 16 digits is exact as a double. */
-const LONG_DIGIT_RUN = /\d{16}/;
 const LARGE_NUMBER = /(?<=[\s[:,]|^)-?\d{16,}(?=[\s,}\]]|$)/g;
 
 /**
@@ -471,7 +505,7 @@ const LARGE_NUMBER = /(?<=[\s[:,]|^)-?\d{16,}(?=[\s,}\]]|$)/g;
  * @throws SyntaxError
  */
 export function parseExactJson(text: string): unknown {
-  return JSON.parse(LONG_DIGIT_RUN.test(text) ? quoteLargeNumbers(text) : text);
+  return JSON.parse(quoteLargeNumbers(text));
 }
 
 function quoteLargeNumbers(text: string): string {

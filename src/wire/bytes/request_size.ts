@@ -11,7 +11,11 @@ const VALUES_PER_ITEM = 10;
 const MIN_OPERATIONS = 10_000;
 /** Exceeds what the deepest valid transaction needs, and keeps recursive schemas within the stack. */
 const MAX_JSON_DEPTH = 100;
-const [QUOTE, COMMA, BACKSLASH, LINE_FEED] = [0x22, 0x2c, 0x5c, 0x0a];
+/** No request needs as many. A field of an object with far more costs microseconds to parse and to list. */
+const MAX_OBJECT_FIELDS = 1_024;
+/** A number with this many digits may not fit in a double. */
+const LONG_NUMBER_DIGITS = 16;
+const [QUOTE, COMMA, COLON, BACKSLASH, LINE_FEED, ZERO, NINE] = [0x22, 0x2c, 0x3a, 0x5c, 0x0a, 0x30, 0x39];
 /** With this bit set, square brackets equal braces. */
 const [BRACE_BIT, OPENING, CLOSING] = [0x20, 0x7b, 0x7d];
 
@@ -33,22 +37,38 @@ export const tooManyValues = (): KvError =>
     'the request has more operations or fields than limits.maxTxnOperations allows: split it',
   );
 
+/** The fields so far of each open object, by depth. */
+const fieldCounts = new Uint16Array(MAX_JSON_DEPTH + 1);
+
 /**
- * Counts the values of JSON text, or of one JSON text per line, without parsing or allocating.
+ * Counts the values of JSON text, or of one JSON text per line, without parsing or allocating. Returns
+ * whether it has a number that a double may not hold exactly.
  * @throws KvError TOO_MANY_OPERATIONS, INVALID_ARGUMENT
  */
-export function measureJson(bytes: Uint8Array, maxValues: number): void {
+export function measureJson(bytes: Uint8Array, maxValues: number): boolean {
   let values = 0;
   let depth = 0;
+  let digits = 0;
+  let hasLongNumber = false;
   for (let at = 0; at < bytes.length; at++) {
     const byte = bytes[at]!;
+    digits = byte >= ZERO && byte <= NINE ? digits + 1 : 0;
+    if (digits === LONG_NUMBER_DIGITS) hasLongNumber = true;
     if (byte === QUOTE) {
       for (at++; at < bytes.length && bytes[at] !== QUOTE; at++) if (bytes[at] === BACKSLASH) at++;
     } else if ((byte | BRACE_BIT) === CLOSING) depth = Math.max(0, depth - 1);
-    else if ((byte | BRACE_BIT) === OPENING && ++depth > MAX_JSON_DEPTH)
-      throw new KvError('INVALID_ARGUMENT', `the body has more than ${MAX_JSON_DEPTH} levels`);
+    else if ((byte | BRACE_BIT) === OPENING) {
+      if (++depth > MAX_JSON_DEPTH)
+        throw new KvError('INVALID_ARGUMENT', `the body has more than ${MAX_JSON_DEPTH} levels`);
+      fieldCounts[depth] = 0;
+    } else if (byte === COLON && depth > 0 && ++fieldCounts[depth]! > MAX_OBJECT_FIELDS)
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        `an object in the body has more than ${MAX_OBJECT_FIELDS} fields`,
+      );
     const beginsValue =
       byte === COMMA || (byte | BRACE_BIT) === OPENING || (byte === LINE_FEED && depth === 0);
     if (beginsValue && ++values > maxValues) throw tooManyValues();
   }
+  return hasLongNumber;
 }

@@ -23,6 +23,7 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
   };
   const methods = etcdMethods({ service, limits }, ports);
   const others = gateway({
+    ports,
     service,
     methods,
     strict: limits.strict,
