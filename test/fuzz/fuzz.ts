@@ -104,9 +104,7 @@ export async function fuzz({
     const liveness = await stopProbe();
     assert.is([...findings, ...liveness.failures].join('\n'), '');
     const succeeded = await target.succeededCalls();
-    const cleaner = await target.connect();
-    await cleaner.deleteRange({ prefix: PREFIX });
-    await cleaner.close();
+    await target.deleteRange(PREFIX, PREFIX.replace(/\/$/, '0'));
     await target.checkUnharmed({ maxGrowthBytes: 768 * MIB, maxLogBytes: MIB });
     return { ...liveness, requests, floods, succeeded, longest: longest.map((one) => JSON.stringify(one)) };
   } finally {

@@ -128,6 +128,16 @@ export class Target {
     checkLog(stderr, maxLogBytes);
   }
 
+  /** Deletes the keys from `key` up to `end`, without a write session: a user may have opened all of them. */
+  async deleteRange(key: string, end: string): Promise<void> {
+    const login = { method: 'POST', headers: this.#authorization, tls: this.#tls };
+    const { token } = JSON.parse((await sendHttp(this.clients, '/v1/login', login)).text);
+    const body = JSON.stringify({ key: btoa(key), range_end: btoa(end) });
+    const sent = { ...login, body, headers: { authorization: token } };
+    const { status, text } = await sendHttp(this.clients, '/v3/kv/deleterange', sent);
+    assert.is(status, 200, text);
+  }
+
   /** Counts the reads and writes that have succeeded. */
   async succeededCalls(): Promise<number> {
     const { metrics } = JSON.parse(await this.#get('status'));
