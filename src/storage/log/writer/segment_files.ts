@@ -1,6 +1,6 @@
 /**
  * Creates the files of segments, and recycles obsolete ones. Overwriting a file allocates no blocks and no
- * pages, so appends and their syncs are cheaper.
+ * pages, so appends and their syncs are cheaper. The benchmark case that it serves is `cluster put 256`.
  *
  * Invariants:
  * - Recovery ignores a recycled file's name. The file gets a segment's name only after its header is blank.
