@@ -159,8 +159,9 @@ export class ResponseOutput {
       await this.#options.bus.flush();
       this.memory.recordProgress();
       this.#unreadBytes -= bytes;
-      this.memory.setOutput(this.#unreadBytes);
     }
+    // No flush follows for a remainder below the threshold, so a charge for it would never be released.
+    this.memory.setOutput(0);
     this.#flushing = false;
     this.#options.onDrain();
   }
