@@ -64,7 +64,7 @@ export function measureJson(bytes: Uint8Array, maxValues: number): boolean {
     } else if (byte === COLON && depth > 0 && ++fieldCounts[depth]! > MAX_OBJECT_FIELDS)
       throw new KvError(
         'INVALID_ARGUMENT',
-        `an object in the body has more than ${MAX_OBJECT_FIELDS} fields`,
+        `an object in the body has more than ${MAX_OBJECT_FIELDS} fields: remove the unknown fields`,
       );
     const beginsValue =
       byte === COMMA || (byte | BRACE_BIT) === OPENING || (byte === LINE_FEED && depth === 0);
