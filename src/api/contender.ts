@@ -18,6 +18,12 @@ import { write } from './write.ts';
 /** TTL of the lease that the node grants if the client supplies none, as in etcd. */
 const DEFAULT_LEASE_TTL_MS = 60_000;
 
+/** A waiting contender holds about 12 KiB of heap, and reads the whole queue when it joins. */
+export const MAX_CONTENDERS = 4_096;
+
+/** The number of waiting contenders on each node, over all its doors. */
+const contenderCounts = new WeakMap<Ports, { waiting: number }>();
+
 /** How long a client waits. */
 export interface WaitLimits {
   /** Aborts when the client disconnects or the node closes. */
@@ -53,7 +59,7 @@ export class Contender {
   /**
    * Joins the lock queue and waits to reach the front, until the client cancels or times out.
    * @param lease if 0n, the node grants a lease and keeps it alive during the wait
-   * @throws KvError after leaving the queue
+   * @throws KvError OVERLOADED, or another after leaving the queue
    */
   async acquire(
     name: Uint8Array,
@@ -61,6 +67,11 @@ export class Contender {
     value: Uint8Array,
     { ttlMs = DEFAULT_LEASE_TTL_MS, store = this.store }: AcquireOptions = {},
   ): Promise<QueueEntry> {
+    const count = contenderCounts.get(this.#ports) ?? { waiting: 0 };
+    contenderCounts.set(this.#ports, count);
+    if (count.waiting >= MAX_CONTENDERS)
+      throw new KvError('OVERLOADED', `${MAX_CONTENDERS} requests wait for locks on this node; try again`);
+    count.waiting++;
     const backoff = new WaitDeadline(this.#ports, this.#waitLimits.timeoutMs, this.#waitLimits.signal);
     try {
       if (lease !== 0n) {
@@ -91,6 +102,7 @@ export class Contender {
         nodeLease.close();
       }
     } finally {
+      count.waiting--;
       backoff.end();
     }
   }

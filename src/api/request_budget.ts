@@ -2,7 +2,7 @@
  * Bounds what requests may cost before the service sees them, for all doors together.
  *
  * A small request is cheap to parse, so the service denies it and the audit log names its keys. For a large
- * one, a door first requires a login, then reserves memory, and only then parses it.
+ * one, a door first requires a login, then reserves memory, and only then parses it (parse_queue.ts).
  *
  * Invariants:
  * - A small request that arrives whole needs no reservation, so uploads cannot keep it out.

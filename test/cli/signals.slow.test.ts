@@ -130,7 +130,7 @@ test('stops in order when SIGTERM arrives twice under a parent such as `local`',
   });
   whenTestEnds(() => node.kill('SIGKILL'));
   await once(node, 'message', { signal: AbortSignal.timeout(WAIT_MS) });
-  const isStopping = async () => /stopping/.test(await (await fetch(`http://${probes}/readyz`)).text());
+  const isStopping = async () => (await fetch(`http://${probes}/readyz/shutdown`)).status === 503;
   // The first fetch loads its HTTP client, which can take longer than the node drains.
   assert.not.ok(await isStopping());
   node.kill('SIGTERM');

@@ -191,7 +191,8 @@ test('where rights are enforced, the certificate names the user', async () => {
   const statusWith = async (headers = {}) =>
     (await sendHttp(mixedModeNode.tcp, '/v1/kv/app/1', { headers, tls })).status;
   assert.is(await statusWith(), 200);
-  for (const authorization of ['Bearer ', 'basic']) assert.is(await statusWith({ authorization }), 401);
+  for (const authorization of ['Bearer ', 'basic', '']) assert.is(await statusWith({ authorization }), 401);
+  assert.is(await statusWith({ token: '' }), 401);
   await root.auth.disable();
   await root.close();
 });

@@ -13,7 +13,6 @@
 import type { TimerHandle } from '../../foundation/ports.ts';
 import type { ByteStream, StreamListener } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
-import { TurnShare } from '../../foundation/turn_share.ts';
 import { callerOf } from '../../service/caller.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
 import { DoorLimits, type DoorOptions } from '../doors.ts';
@@ -187,7 +186,6 @@ export class EtcdDoor {
       connection.closeStalled(reason),
     );
     const caller = callerOf('grpc', stream);
-    const turns = new TurnShare(this.#options.ports, 1);
     const host = {
       caller,
       counts: this.counts,
@@ -195,11 +193,8 @@ export class EtcdDoor {
       budget: this.#limits.requests,
       running,
       maxValues: maxRequestValues(this.#options.limits),
-      admit: async (context: CallContext) => {
-        await admitCaller(this.#options.service, context);
-        // One large message a turn: a single read can bring hundreds that are compressed.
-        await turns.run(() => undefined);
-      },
+      ports: this.#options.ports,
+      admit: (context: CallContext) => admitCaller(this.#options.service, context),
       reachedAt: stream.localAddress,
       room: answers,
       onError: (error: unknown, requestId?: string) => this.#logError(error, requestId),

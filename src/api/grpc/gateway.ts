@@ -18,6 +18,7 @@ import { BackpressureGate } from '../backpressure_gate.ts';
 import type { HttpBodyStream, HttpHandler, HttpHead, HttpResponse } from '../http/exchange.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
 import { LazySignal } from '../lazy_signal.ts';
+import { parseInTurn } from '../parse_queue.ts';
 import { NodeLifecycle } from '../probes/node_lifecycle.ts';
 import { type Page, probePage, readFailure } from '../probes/probe_pages.ts';
 import { etcdError, toGrpcError } from './etcd_errors.ts';
@@ -56,11 +57,6 @@ const HTTP_STATUS: Partial<Record<Code, number>> = {
   [CODE.UNAUTHENTICATED]: 401,
 };
 
-/** Decoding and parsing a larger body each take long enough to delay other requests. */
-const STEPWISE_BYTES = 4 * 1024 * 1024;
-/** Long enough to accept a connection and answer its request. */
-const PAUSE_MS = 5;
-
 interface GatewayOptions {
   readonly ports: Ports;
   readonly service: Service;
@@ -80,19 +76,6 @@ interface GatewayOptions {
 
 export function gateway(options: GatewayOptions): HttpHandler {
   const { methods, life = NodeLifecycle.of(options.service) } = options;
-  const pause = (): Promise<void> => new Promise((resolve) => options.ports.timers.after(PAUSE_MS, resolve));
-  let lastLarge: Promise<unknown> = Promise.resolve();
-  /** Takes the largest bodies one at a time, and lets other requests run between the steps. */
-  const readLarge = (body: Buffer, parse: (json: JsonText) => void): Promise<void> => {
-    const done = lastLarge.then(async () => {
-      await pause();
-      const json = measuredText(options, body);
-      await pause();
-      parse(json);
-    });
-    lastLarge = Promise.allSettled([done]);
-    return done;
-  };
   return (request, reply) => {
     try {
       const page = routePage(options, life, request);
@@ -109,9 +92,7 @@ export function gateway(options: GatewayOptions): HttpHandler {
       if (!(body instanceof Promise)) return begin(measuredText(options, body));
       admitCaller(options.service, context)
         .then(() => body)
-        .then((bytes) =>
-          bytes.length > STEPWISE_BYTES ? readLarge(bytes, begin) : begin(measuredText(options, bytes)),
-        )
+        .then((bytes) => parseInTurn(options.ports, () => measuredText(options, bytes), begin))
         .catch((error: unknown) => fail(options, reply, error));
     } catch (error) {
       fail(options, reply, error);

@@ -6,12 +6,14 @@
  */
 
 import { gunzipSync } from 'node:zlib';
+import type { Ports } from '../../foundation/ports.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { RequestContext, ResponseMemory } from '../../service/service.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { LazySignal } from '../lazy_signal.ts';
+import { parseInTurn } from '../parse_queue.ts';
 import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { etcdError, toGrpcError } from './etcd_errors.ts';
@@ -30,6 +32,7 @@ interface CallHost {
   readonly maxMessageBytes: number;
   readonly maxValues: number;
   readonly budget: RequestBudget;
+  readonly ports: Ports;
   /** Calls whose handlers are still running, even if the client has disconnected. */
   readonly running: RunningCalls;
   /** The local address that the client connected to. */
@@ -266,10 +269,15 @@ class UnaryCall implements StreamReceiver {
   async #runLarge(message: Message): Promise<void> {
     this.#reserve(message.length);
     await this.#admit();
-    if (this.#stream.isClosed) return;
-    const bytes = bytesOf(message);
-    this.#reserve(bytes.length);
-    this.#run(bytes);
+    await parseInTurn(
+      this.#host.ports,
+      () => (this.#stream.isClosed ? undefined : bytesOf(message)),
+      (bytes) => {
+        if (bytes === undefined || this.#stream.isClosed) return;
+        this.#reserve(bytes.length);
+        this.#run(bytes);
+      },
+    );
   }
 
   #run(message: Buffer): void {

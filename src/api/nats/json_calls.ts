@@ -3,11 +3,13 @@ import * as z from 'zod';
 import { Counters } from '../../client/increment.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { BusMessage } from '../../foundation/nats/bus.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import { showValue } from '../../foundation/schema_issues.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
 import { decodeBase64 } from '../base64.ts';
 import type { HttpHead, HttpHeaders, HttpResponse } from '../http/exchange.ts';
+import { parseInTurn } from '../parse_queue.ts';
 import { SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { WATCH_QUERY, watchRequestOf } from '../rest/routes/watch_route.ts';
@@ -107,7 +109,7 @@ export class JsonCalls {
     }
     const route = ROUTE_BY_CALL.get(name);
     if (route === undefined) throw new KvError('UNSUPPORTED', `${name} does not take JSON`);
-    return this.#run(route, jsonRequest(route, call.message, this.#deps.output.memory));
+    return this.#run(route, jsonRequest(route, call.message, this.#deps.output.memory, this.#deps.ports));
   }
 
   async #run(route: Route, request: UnparsedRequest): Promise<CallResponse> {
@@ -165,14 +167,21 @@ type Fields = ReadonlyMap<string, string>;
  * Converts a NATS JSON message to a REST request. The message's fields supply the route's path, query and
  * JSON body parameters. The `value` field supplies a raw body.
  */
-export function jsonRequest(route: Route, message: BusMessage, room: HttpHead['room']): UnparsedRequest {
+export function jsonRequest(
+  route: Route,
+  message: BusMessage,
+  room: HttpHead['room'],
+  ports: Ports,
+): UnparsedRequest {
   const header = (name: string): string | undefined =>
     name === 'accept' ? JSON_TYPE : headerOf(message, name);
   const head = { header, remote: {}, room, context: requestContextOf(header) };
+  const isLarge = message.data.length > SMALL_REQUEST_BYTES;
+  const parseNow = (): ParsedRequest => parse(route, message, head);
   return {
     head,
-    isLarge: message.data.length > SMALL_REQUEST_BYTES,
-    parse: () => parse(route, message, head),
+    isLarge,
+    parse: isLarge ? () => parseInTurn(ports, parseNow, (parsed) => parsed) : parseNow,
   };
 }
 

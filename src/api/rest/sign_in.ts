@@ -47,10 +47,10 @@ export async function callOptionsOf(
   request: Headers,
   base: CallOptions & { readonly caller: Caller },
 ): Promise<CallOptions> {
-  const { basic, token } = credentialsOf(request);
+  const { basic, token, isEmpty } = credentialsOf(request);
   if (token !== undefined) return { ...base, identity: await service.auth.identify(token, base) };
-  // A scheme without credentials comes from an unset variable, and must not get the certificate's rights.
-  if (/^(basic|bearer)$/i.test(request.header('authorization')?.trim() ?? '')) return base;
+  // Empty credentials come from an unset variable, and must not get the certificate's rights.
+  if (isEmpty) return base;
   if (basic === undefined) return { ...base, identity: certificateUser(service, base.caller) };
   try {
     return { ...base, identity: (await signIn(service, basic, base)).identity };
@@ -65,13 +65,18 @@ export async function callOptionsOf(
 function credentialsOf(request: Headers): {
   readonly basic?: string | undefined;
   readonly token?: string | undefined;
+  /** True if a header for credentials is present and has none. */
+  readonly isEmpty?: boolean;
 } {
   const authorization = request.header('authorization')?.trim() ?? '';
   const basic = /^basic\s+(\S+)$/i.exec(authorization)?.[1];
   if (basic !== undefined) return { basic };
-  const token = parseBearerToken(authorization !== '' ? authorization : (request.header('token') ?? ''));
-  // Ignore empty credentials and unknown authorization schemes.
-  return /^(basic|bearer|.*\s.*|)$/i.test(token) ? {} : { token };
+  const given = authorization || (request.header('token') ?? request.header('authorization'));
+  if (given === undefined) return {};
+  const token = parseBearerToken(given.trim());
+  if (/^(basic|bearer|)$/i.test(token)) return { isEmpty: true };
+  // Ignore unknown authorization schemes.
+  return /\s/.test(token) ? {} : { token };
 }
 
 /** @throws KvError AUTH_FAILED, AUTH_NOT_ENABLED */

@@ -7,7 +7,7 @@
  * - Related files are replaced together.
  * - At most `MAX_FILE_BYTES` are read from a file.
  */
-import { randomBytes, X509Certificate } from 'node:crypto';
+import { X509Certificate } from 'node:crypto';
 import {
   closeSync,
   fsyncSync,
@@ -20,14 +20,14 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { realPorts } from '../../real_ports.ts';
 import { namesOf } from '../../security/certificates/names.ts';
 import { pemBlocks, pemOf } from '../../security/certificates/pem.ts';
 import { CRL_PEM_LABEL, readRevocationList } from '../../security/certificates/revocation_list.ts';
 import { OID } from '../../security/certificates/x509.ts';
-import { fileToReplace, inheritAccess } from '../terminal/replaced_file.ts';
+import { fileToReplace, inheritAccess, newDraftOf } from '../terminal/replaced_file.ts';
 import { onSignals } from '../terminal/signals.ts';
 
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
@@ -51,12 +51,10 @@ export function makeFolder(path: string): void {
  */
 export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void {
   const tempFiles = files.map((file) => {
-    const path = withFileErrors(`write ${file.path}`, () => fileToReplace(file.path));
-    return {
-      file,
-      path,
-      draft: join(dirname(path), `.${basename(path)}.${randomBytes(6).toString('hex')}.tmp`),
-    };
+    return withFileErrors(`write ${file.path}`, () => {
+      const path = fileToReplace(file.path);
+      return { file, path, draft: newDraftOf(path, realPorts()) };
+    });
   });
   // Ignore signals, so that the command does not exit between two related files.
   const restoreSignals = onSignals(() => undefined);

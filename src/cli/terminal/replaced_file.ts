@@ -5,7 +5,6 @@
 import {
   chmodSync,
   chownSync,
-  existsSync,
   lstatSync,
   readdirSync,
   readlinkSync,
@@ -40,14 +39,23 @@ export function fileToReplace(path: string): string {
  */
 export function newDraftOf(path: string, { clock, random }: Ports): string {
   const [directory, name] = [dirname(path), basename(path)];
-  // The write reports a missing directory.
-  for (const entry of existsSync(directory) ? readdirSync(directory) : []) {
+  for (const entry of visibleEntries(directory)) {
     if (entry.replace(/(\.[0-9a-f]{12})?\.part$/, '') !== name || entry === name) continue;
     const stats = statSync(join(directory, entry), { throwIfNoEntry: false });
     if (stats?.isFile() && stats.mtimeMs < clock.wallMs() - ABANDONED_MS)
       rmSync(join(directory, entry), { force: true });
   }
   return `${path}.${Buffer.from(random.bytes(6)).toString('hex')}.part`;
+}
+
+/** A directory may be writable and not readable. The write reports one that is missing. */
+function visibleEntries(directory: string): string[] {
+  try {
+    return readdirSync(directory);
+  } catch (error) {
+    if (['EACCES', 'ENOENT'].includes(String((error as NodeJS.ErrnoException).code))) return [];
+    throw error;
+  }
 }
 
 /**

@@ -107,7 +107,7 @@ async function moveEntries(
   await disk.syncDirectory(from);
 }
 
-interface NewLogOptions {
+interface LogOptions {
   readonly disk: Disk;
   /** The log's directory. */
   readonly path: string;
@@ -115,21 +115,16 @@ interface NewLogOptions {
   readonly config: StorageConfig;
 }
 
-/** Creates an empty log that continues after the entry at `index` and `term`. */
-export async function createLogAt(options: NewLogOptions, index: number, term: number): Promise<void> {
-  const { disk, path, ports, config } = options;
+/** Opens a log whose every append is synced, whatever durability the store has. */
+export function openSyncedLog({ disk, path, ports, config }: LogOptions): Promise<SegmentedLog> {
   const { relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes: cacheBytes } = config;
-  const durability = 'fsync';
-  const log = await SegmentedLog.open({
-    disk,
-    path,
-    durability,
-    relaxedFlushMs,
-    segmentSizeBytes,
-    preallocateBytes,
-    cacheBytes,
-    ports,
-  });
+  const settings = { relaxedFlushMs, segmentSizeBytes, preallocateBytes, cacheBytes };
+  return SegmentedLog.open({ ...settings, disk, path, ports, durability: 'fsync' });
+}
+
+/** Creates an empty log that continues after the entry at `index` and `term`. */
+export async function createLogAt(options: LogOptions, index: number, term: number): Promise<void> {
+  const log = await openSyncedLog(options);
   try {
     await log.reset(index, term);
     // Persist the term, so that the node never participates in an earlier one.

@@ -25,7 +25,7 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import { NEWEST } from '../../storage/engine/prefetch.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
-import { SegmentedLog } from '../../storage/log/segmented_log.ts';
+import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import { verifyTree } from '../../storage/tables/verify_tree.ts';
@@ -34,6 +34,7 @@ import { decodeEntry } from '../../wire/commands/entry_codec.ts';
 import { DAMAGED_LOG_PATTERN, hasPeers, memberAdvice } from '../directory/damaged_storage.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
+import { openSyncedLog } from './new_directory.ts';
 import { type OfflineConfig, OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 import { DEFAULT_BUMP_REVISION } from './raised_revision.ts';
 import { buildRecoveredFiles, isRecoveryBuilt, swapInRecoveredFiles } from './recover.ts';
@@ -180,21 +181,6 @@ async function salvageLog(options: SalvageLogOptions): Promise<SalvagedLog> {
   return { setAside: await swapInSalvagedLog(disk, path), lastIndex: await lastIndexOf(options) };
 }
 
-function openLog({ disk, ports, config }: SalvageLogOptions, path: string): Promise<SegmentedLog> {
-  const { relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes: cacheBytes } = config;
-  const durability = 'fsync';
-  return SegmentedLog.open({
-    disk,
-    path,
-    durability,
-    relaxedFlushMs,
-    segmentSizeBytes,
-    preallocateBytes,
-    cacheBytes,
-    ports,
-  });
-}
-
 /** Writes the new log, beside the old one. */
 async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
   const { disk, path } = options;
@@ -202,7 +188,7 @@ async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
   await disk.removeTree(tempPath);
   await removeMark(disk, tempPath);
   const { index, term } = (await readManifest(disk, `${path}/tree`))?.applied ?? { index: 0, term: 0 };
-  const log = await openLog(options, tempPath);
+  const log = await openSyncedLog({ ...options, path: tempPath });
   try {
     if (index > 0) await log.reset(index, term);
     const state = await salvageEntries(disk, `${path}/log`, index, (entries) => append(log, entries), {
@@ -256,7 +242,7 @@ async function removeMark(disk: Disk, logPath: string): Promise<void> {
 }
 
 export async function lastIndexOf(options: SalvageLogOptions): Promise<number> {
-  const log = await openLog(options, `${options.path}/log`);
+  const log = await openSyncedLog({ ...options, path: `${options.path}/log` });
   try {
     return log.lastIndex();
   } finally {

@@ -2,6 +2,7 @@
  * Crosses every REST route, JSON call over NATS and path of etcd's JSON gateway with every option name. Each
  * name has an effect, is refused, or is warned of. The routes come from the servers' own tables.
  */
+
 import * as assert from 'uvu/assert';
 import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway.ts';
 import { jsonRequest, ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
@@ -10,6 +11,7 @@ import type { Route } from '../../../src/api/rest/routing/route.ts';
 import { synonymsOf } from '../../../src/client/requests/known_options.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { BusMessage } from '../../../src/foundation/nats/bus.ts';
+import { realPorts } from '../../../src/real_ports.ts';
 import { codeOf, codeOfSync, failureOf, rejects } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { until } from '../../waiting.ts';
@@ -177,7 +179,7 @@ test('a JSON call over NATS passes a field to its route or refuses it', async ()
   for (const [call, route] of ROUTE_BY_CALL) {
     for (const word of WORDS) {
       const message = { data: Buffer.from(JSON.stringify({ [word]: 'sample' })) } as unknown as BusMessage;
-      const convert = () => jsonRequest(route, message, undefined).parse();
+      const convert = () => jsonRequest(route, message, undefined, realPorts()).parse();
       if (codeOfSync(convert) === 'INVALID_ARGUMENT') continue;
       const { path, request } = await convert();
       assert.match(`${[...path]} ${request.query} ${request.body}`, 'sample', `${word} of ${call}`);

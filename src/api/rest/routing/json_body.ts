@@ -1,6 +1,7 @@
 /** Parses JSON request bodies and validates them against a schema. */
 import type { z } from 'zod';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
 import type { Limits } from '../../../foundation/settings/config.ts';
 import {
@@ -9,6 +10,7 @@ import {
   measureJson,
   tooManyValues,
 } from '../../../wire/bytes/request_size.ts';
+import { parseInTurn } from '../../parse_queue.ts';
 import { HttpProblem } from './problem.ts';
 
 /** More than all routes know together. Each unknown name is compared with the known ones. */
@@ -22,17 +24,38 @@ const STOP_AT_FIRST_PROBLEM: z.core.ParseContextInternal<z.core.$ZodIssue> = { a
 
 /** @throws HttpProblem, KvError INVALID_ARGUMENT, TOO_MANY_OPERATIONS */
 export function jsonBody<T>(bytes: Uint8Array, schema: z.ZodType<T>, limits?: Limits): T {
+  return parseText(jsonText(bytes, limits), schema, limits);
+}
+
+/** As `jsonBody`, for a body that takes long to parse. */
+export function largeJsonBody<T>(
+  bytes: Uint8Array,
+  schema: z.ZodType<T>,
+  { limits, ports }: { readonly limits: Limits; readonly ports: Ports },
+): Promise<T> {
+  return parseInTurn(
+    ports,
+    () => jsonText(bytes, limits),
+    (text) => parseText(text, schema, limits),
+  );
+}
+
+function jsonText(bytes: Uint8Array, limits: Limits | undefined): string {
   measureJson(bytes, maxRequestValues(limits));
-  const json = parseJson(bytes);
+  return orNoJson(() => STRICT_UTF8.decode(bytes));
+}
+
+function parseText<T>(text: string, schema: z.ZodType<T>, limits: Limits | undefined): T {
+  const json = orNoJson((): unknown => JSON.parse(text));
   checkValues(json, { names: new Set(), itemsLeft: maxCommandItems(limits) });
   const result = schema.safeParse(json, STOP_AT_FIRST_PROBLEM);
   if (result.success) return result.data;
   throw new KvError('INVALID_ARGUMENT', describeIssue(result.error.issues[0]!, json, BODY_LABEL));
 }
 
-function parseJson(bytes: Uint8Array): unknown {
+function orNoJson<T>(read: () => T): T {
   try {
-    return JSON.parse(STRICT_UTF8.decode(bytes));
+    return read();
   } catch (error) {
     throw new HttpProblem(400, `${BODY_LABEL} is no JSON: ${error instanceof Error ? error.message : ''}`);
   }

@@ -20,8 +20,9 @@ import type { CallOptions, Service } from '../../../service/service.ts';
 import { writeIdOf } from '../../../service/write_key.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
+import { SMALL_REQUEST_BYTES } from '../../request_budget.ts';
 import { flag } from './components.ts';
-import { jsonBody } from './json_body.ts';
+import { jsonBody, largeJsonBody } from './json_body.ts';
 import { HttpProblem } from './problem.ts';
 
 export const JSON_TYPE = 'application/json';
@@ -140,7 +141,7 @@ export function route<
       if (parseParams(COMMON_QUERY, inQuery).strict)
         door = { ...door, limits: { ...door.limits, strict: true } };
       unread.check(request, door.limits.strict);
-      return handle({
+      const inputs = {
         // List the fields explicitly, because an object spread is several times slower.
         door,
         request,
@@ -151,8 +152,12 @@ export function route<
         query: parseParams(query, inQuery),
         headers: parseParams(headers, (name) => request.header(name)),
         // The cast is safe: without a schema, `Body` defaults to undefined.
-        body: (body === undefined ? undefined : jsonBody(request.body, body, door.limits)) as Body,
-      });
+        body: undefined as Body,
+      };
+      if (body !== undefined && request.body.length > SMALL_REQUEST_BYTES)
+        return largeJsonBody(request.body, body, door).then((parsed) => handle({ ...inputs, body: parsed }));
+      if (body !== undefined) inputs.body = jsonBody(request.body, body, door.limits);
+      return handle(inputs);
     },
   };
 }

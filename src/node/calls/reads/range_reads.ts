@@ -25,6 +25,7 @@ import type {
   RangePageResponse,
   RangeRequest,
   RangeResponse,
+  ScanPageRequest,
 } from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
@@ -43,6 +44,13 @@ interface RangeLimits {
 /** Signals that the read must restart once response memory is available. */
 interface MemoryWait {
   readonly room: Promise<void>;
+}
+
+interface CollectedPage {
+  readonly count: number;
+  /** undefined if no page follows. */
+  readonly lastKey: Uint8Array | undefined;
+  readonly revision: number;
 }
 
 export class RangeReads {
@@ -152,7 +160,7 @@ export class RangeReads {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
       const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
       const limit = fullScan ? pageSize : Math.min(pageSize, request.limit + 1 - taken);
-      const page = this.#reads.scan(
+      const page = await this.#collectPage(
         {
           level,
           revision,
@@ -166,28 +174,40 @@ export class RangeReads {
           keysOnly,
         },
         options,
+        collector,
+        (bytes) => hold?.grow(bytes, deadlineMs),
       );
-      const { records, more, revision: shown } = page instanceof Promise ? await page : page;
-      const room = hold?.grow(
-        collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)),
-        deadlineMs,
-      );
-      if (room !== undefined) return { room };
-      for (const record of records) collector.add(record);
+      if ('room' in page) return page;
+      const { count, lastKey, revision: shown } = page;
       if (responseRevision === 0)
         responseRevision = isHistorical ? Math.max(shown, this.#store.revision) : shown;
-      const last = records.at(-1);
-      if (!more || last === undefined || collector.done || collector.overflows) return responseRevision;
-      taken += records.length;
+      if (lastKey === undefined || collector.done || collector.overflows) return responseRevision;
+      taken += count;
       // Read the remaining pages locally, at the first page's revision.
       [level, revision, minRevision, atTimeMs] = ['eventual', shown, 0, undefined];
-      if (reverse) to = new Uint8Array(last.key);
-      else from = keyAfter(last.key);
+      if (reverse) to = lastKey;
+      else from = keyAfter(lastKey);
       await slice.yieldToIo();
       if (this.#ports.clock.monotonicMs() > deadlineMs) {
         throw new KvError('TIMEOUT', 'the range was not read to its end in time');
       }
     }
+  }
+
+  /** A method of its own, so that a read that waits for its next page no longer refers to this one. */
+  async #collectPage(
+    request: ScanPageRequest,
+    options: CallOptions | undefined,
+    collector: RangeCollector,
+    reserve: (bytes: number) => Promise<void> | undefined,
+  ): Promise<CollectedPage | MemoryWait> {
+    const page = this.#reads.scan(request, options);
+    const { records, more, revision } = page instanceof Promise ? await page : page;
+    const room = reserve(collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)));
+    if (room !== undefined) return { room };
+    for (const record of records) collector.add(record);
+    const last = more ? records.at(-1) : undefined;
+    return { count: records.length, lastKey: last && new Uint8Array(last.key), revision };
   }
 }
 

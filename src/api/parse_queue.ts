@@ -1,0 +1,49 @@
+/**
+ * Parses large requests one at a time, whichever door they came through. One parse can take half a second, so
+ * several in a row would stall the node.
+ *
+ * Invariants:
+ * - At most one request is parsed in a turn of the event loop. After a long step the loop runs freely.
+ * - Only one request is between its steps, so only one decoded copy is in memory.
+ */
+import type { Ports, Timers } from '../foundation/ports.ts';
+
+const LONG_STEP_MS = 20;
+/** Long enough to accept a connection and answer its request, which takes several turns. */
+const PAUSE_MS = 5;
+
+/** The end of the queue of each event loop. */
+const queueEnds = new WeakMap<Timers, Promise<unknown>>();
+
+/**
+ * Runs `decode`, then `parse` on its result, when the requests before are parsed. Rejects if either throws.
+ * The queue does not wait for a promise that `parse` returns.
+ */
+export function parseInTurn<Decoded, Result>(
+  { clock, timers }: Ports,
+  decode: () => Decoded,
+  parse: (decoded: Decoded) => Result,
+): Promise<Awaited<Result>> {
+  const pauseAfter = async (startedMs: number): Promise<void> => {
+    await new Promise<void>((resolve) => timers.afterIo(resolve));
+    if (clock.monotonicMs() - startedMs >= LONG_STEP_MS)
+      await new Promise<void>((resolve) => timers.after(PAUSE_MS, resolve));
+  };
+  return new Promise((resolve, reject) => {
+    const run = async (): Promise<void> => {
+      let startedMs = clock.monotonicMs();
+      try {
+        const decoded = decode();
+        if (clock.monotonicMs() - startedMs >= LONG_STEP_MS) {
+          await pauseAfter(startedMs);
+          startedMs = clock.monotonicMs();
+        }
+        resolve(parse(decoded) as Awaited<Result>);
+      } catch (error) {
+        reject(error);
+      }
+      await pauseAfter(startedMs);
+    };
+    queueEnds.set(timers, (queueEnds.get(timers) ?? Promise.resolve()).then(run));
+  });
+}

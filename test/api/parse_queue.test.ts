@@ -1,0 +1,96 @@
+/** Tests that large requests are parsed one at a time, whichever door they came through. */
+import { once } from 'node:events';
+import { connect } from 'node:http2';
+import * as assert from 'uvu/assert';
+import { EtcdDoor } from '../../src/api/grpc/door.ts';
+import { PutRequest } from '../../src/api/grpc/messages/kv.ts';
+import { http1Server } from '../../src/api/http/http1.ts';
+import { ByteOutput } from '../../src/api/http2/byte_output.ts';
+import { parseInTurn } from '../../src/api/parse_queue.ts';
+import { RequestBudget, SMALL_REQUEST_BYTES } from '../../src/api/request_budget.ts';
+import { restDoor } from '../../src/api/rest/rest_door.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { sendHttp } from '../hostile/whole_request.ts';
+import { test } from '../suite.ts';
+import { settled, TestTime } from '../test_time.ts';
+import { turns, until } from '../waiting.ts';
+import { FakeService } from './fake_service.ts';
+import { u32 } from './grpc/h2_server.ts';
+
+test('pauses after each long step, and keeps the next request out between two steps', async () => {
+  const time = new TestTime();
+  const ports = time.ports();
+  const steps: string[] = [];
+  const long = (name: string) => () => {
+    time.nowMs += 500;
+    return steps.push(name);
+  };
+  const results = ['a', 'b'].map((name) => parseInTurn(ports, long(`decode ${name}`), long(`parse ${name}`)));
+  for (let count = 1; count <= 4; count++) {
+    await settled();
+    assert.is(steps.length, count);
+    await time.advance(5);
+  }
+  assert.equal(steps, ['decode a', 'parse a', 'decode b', 'parse b']);
+  assert.equal(await Promise.all(results), [2, 4]);
+});
+
+test('parses one quick request a turn, past one that fails and one that goes on running', async () => {
+  const ports = new TestTime().ports();
+  let begun = 0;
+  const queue = (parse: () => unknown) => parseInTurn(ports, () => begun++, parse);
+  const failed = queue(() => JSON.parse('{')).catch((error: Error) => error.name);
+  void queue(() => new Promise(() => undefined));
+  const last = queue(() => 'last');
+  assert.is(await failed, 'SyntaxError');
+  assert.is(begun, 1);
+  await turns(1);
+  assert.ok(begun < 3);
+  assert.is(await last, 'last');
+});
+
+test('large requests over REST, the gateway and gRPC wait for the queue, and small ones do not', async () => {
+  const time = new TestTime();
+  const ports = time.ports();
+  const service = new FakeService();
+  const { server: config, limits } = parseConfig({});
+  const requests = new RequestBudget(limits.maxCommandBytes);
+  const door = new EtcdDoor({
+    ...{ service, config, limits, ports, requests, http1: http1Server },
+    moreHttp: (others) => restDoor({ service, limits, ports, others, onError: console.error }),
+  });
+  const address = await door.listen('127.0.0.1:0');
+  const session = connect(`http://${address}`);
+  const post = async (path: string, json: object) =>
+    (await sendHttp(address, path, { method: 'POST', body: JSON.stringify(json) })).status;
+  const overGrpc = async (value: string) => {
+    const out = new ByteOutput();
+    PutRequest.encode(out, PutRequest.create({ key: Buffer.from('k'), value: Buffer.from(value) }));
+    const path = '/etcdserverpb.KV/Put';
+    const stream = session.request({ ':method': 'POST', ':path': path, 'content-type': 'application/grpc' });
+    stream.end(Buffer.concat([Uint8Array.of(0), u32(out.view().length), out.view()]));
+    return (await once(stream.resume(), 'response'))[0][':status'];
+  };
+  const putEverywhere = (value: string) =>
+    Promise.all([
+      post('/v1/txn', { then: [{ type: 'put', key: 'k', value }] }),
+      post('/v3/kv/put', { key: btoa('k'), value }),
+      overGrpc(value),
+    ]);
+  try {
+    await parseInTurn(ports, Date.now, () => (time.nowMs += 500));
+    const before = service.store.revision;
+    const large = putEverywhere('AAAA'.repeat(SMALL_REQUEST_BYTES / 2));
+    await until(() => requests.heldBytes > 6 * SMALL_REQUEST_BYTES, 'the large requests have arrived');
+    assert.equal(await putEverywhere('AAAA'), [200, 200, 200]);
+    assert.is(service.store.revision, before + 3);
+    await time.advance(5);
+    assert.equal(await large, [200, 200, 200]);
+    assert.is(service.store.revision, before + 6);
+  } finally {
+    session.destroy();
+    await door.close();
+  }
+});
+
+test.run();
