@@ -60,6 +60,22 @@ test('thousands of pipelined requests are all answered, in chunks cut anywhere',
     assert.ok(answers().every(({ opcode }) => opcode === OPCODE.RESULT));
   }));
 
+test('a connection lets others run after a few long requests', () =>
+  withDoor(async (_door, service, dial) => {
+    let [inTurn, most] = [0, 0];
+    service.before = () => {
+      if (inTurn++ === 0) setImmediate(() => (inTurn = 0));
+      most = Math.max(most, inTurn);
+    };
+    const client = dial();
+    await client.hello();
+    const put = (id: number) => frame(OPCODE.WRITE, id, putFields('k', 'v'.repeat(32 * 1024)));
+    client.socket.write(Buffer.concat(Array.from({ length: 200 }, (_, at) => put(at + 1))));
+    await client.next(200);
+    // Eight after the poll for input, and eight more when the connection resumes in the same turn.
+    assert.ok(most <= 16, `${most} requests in one turn`);
+  }));
+
 test('requests past the bound wait in the socket and are begun when others end', () =>
   withDoor(
     async (_door, service, dial) => {

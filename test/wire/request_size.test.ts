@@ -1,6 +1,8 @@
-/** Tests the measurement of JSON before it is parsed. */
+/** Tests the bounds on the values of a request in JSON and in protobuf. */
 import * as assert from 'uvu/assert';
-import { measureJson } from '../../src/wire/bytes/request_size.ts';
+import { TxnRequest } from '../../src/api/grpc/messages/kv.ts';
+import { WireReader } from '../../src/api/grpc/protobuf/wire_reader.ts';
+import { maxCommandItems, maxRequestValues, measureJson } from '../../src/wire/bytes/request_size.ts';
 import { test } from '../suite.ts';
 
 const measure = (text: string) => measureJson(Buffer.from(text), 100_000);
@@ -16,6 +18,13 @@ test('refuses an object with over 1,024 fields, whatever its fields hold', () =>
 test('reports a long number only outside strings', () => {
   assert.ok(measure('{"ID":-9007199254740993}'));
   assert.not.ok(measure('{"ID":"9007199254740993","a":[900719925474099,900719925474099]}'));
+});
+
+test('refuses protobuf with more list items than a transaction may have', () => {
+  const decode = (items: number) =>
+    TxnRequest.decodeFrom(new WireReader(Buffer.alloc(2 * items, '1200', 'hex'), maxRequestValues()), 0);
+  decode(maxCommandItems());
+  assert.throws(() => decode(maxCommandItems() + 1), /more operations or fields/);
 });
 
 test.run();

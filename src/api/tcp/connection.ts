@@ -55,6 +55,9 @@ import { type DoorStream, type StreamOutput, streamOpenerFor } from './streams.t
 const EAGER_FLUSH_BYTES = 256 * 1024;
 /** After this many frames a connection lets others run: one read can bring hundreds of thousands. */
 const FRAMES_PER_TURN = 2_048;
+/** A longer frame may hold thousands of operations, and counts as one frame for each `BYTES_PER_FRAME`. */
+const SHORT_FRAME_BYTES = 8 * 1024;
+const BYTES_PER_FRAME = 128;
 
 type ResultWriter<T> = (out: ByteWriter, result: T) => void;
 
@@ -229,7 +232,7 @@ export class DoorConnection implements StreamOutput {
     let blocked = false;
     try {
       for (;;) {
-        blocked = this.running >= maxRequests || this.framesLeft === 0 || !this.output.flushIfFull();
+        blocked = this.running >= maxRequests || this.framesLeft <= 0 || !this.output.flushIfFull();
         if (blocked || this.closed || !this.frames.next()) break;
         this.startFrame(this.frames.opcode, this.frames.requestId);
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
@@ -250,7 +253,9 @@ export class DoorConnection implements StreamOutput {
   }
 
   private startFrame(opcode: number, requestId: number): void {
-    if (--this.framesLeft === 0)
+    const { sizeBytes } = this.frames;
+    this.framesLeft -= sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME);
+    if (this.framesLeft <= 0)
       this.context.ports.timers.afterIo(() => {
         this.framesLeft = FRAMES_PER_TURN;
         this.endTurn();

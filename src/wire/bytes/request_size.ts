@@ -6,7 +6,7 @@ import { KvError } from '../../foundation/errors.ts';
 
 /** The limit of operations applies to each of a transaction's comparisons and two branches. */
 const ITEMS_PER_OPERATION = 3;
-const VALUES_PER_ITEM = 10;
+export const VALUES_PER_ITEM = 10;
 /** Other requests have lists too, so a low limit on transactions must not apply to them. */
 const MIN_OPERATIONS = 10_000;
 /** Exceeds what the deepest valid transaction needs, and keeps recursive schemas within the stack. */

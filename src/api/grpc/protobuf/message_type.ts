@@ -145,6 +145,7 @@ export class MessageType<T extends object> implements AnyMessageType {
       else if (tag === field.tag) {
         if (field.oneofSiblings.length > 0)
           for (const rival of field.oneofSiblings) message[rival] = undefined;
+        if (field.repeated) reader.countItem();
         const value = readValue(reader, field, depth);
         if (field.repeated) listOf(message, field.name).push(value);
         else message[field.name] = value;
@@ -230,7 +231,7 @@ function readPacked(reader: WireReader, field: NamedField, type: number, message
   const list = listOf(message, field.name);
   const outer = reader.enter();
   while (reader.at < reader.end) {
-    reader.countValue();
+    reader.countItem();
     list.push(readScalar(reader, field.kind));
   }
   reader.leave(outer);

@@ -7,7 +7,7 @@
  * The reader never reads past the end of the current message. Byte fields are views of the input.
  */
 import { KvError } from '../../../foundation/errors.ts';
-import { tooManyValues } from '../../../wire/bytes/request_size.ts';
+import { tooManyValues, VALUES_PER_ITEM } from '../../../wire/bytes/request_size.ts';
 
 export const WIRE_VARINT = 0;
 export const WIRE_FIXED64 = 1;
@@ -29,17 +29,24 @@ export class WireReader {
   #low = 0;
   #high = 0;
   #valuesLeft: number;
+  #itemsLeft: number;
 
   constructor(bytes: Uint8Array, maxValues = Number.POSITIVE_INFINITY) {
     this.#valuesLeft = maxValues;
+    this.#itemsLeft = maxValues / VALUES_PER_ITEM;
     this.#bytes = bytes;
     this.at = 0;
     this.end = bytes.length;
   }
 
-  /** Counts a field or an item of a packed list. @throws KvError TOO_MANY_OPERATIONS */
+  /** Counts a field. @throws KvError TOO_MANY_OPERATIONS */
   countValue(): void {
     if (--this.#valuesLeft < 0) throw tooManyValues();
+  }
+
+  /** Counts an item of a list. @throws KvError TOO_MANY_OPERATIONS */
+  countItem(): void {
+    if (--this.#itemsLeft < 0) throw tooManyValues();
   }
 
   /** Reads a tag or a length: a varint of at most 32 bits. */
