@@ -10,14 +10,11 @@ const SHARE_MS = 10;
 
 export class TurnShare {
   readonly #ports: Ports;
-  readonly #leastMs: number;
   readonly #waiting: (() => void)[] = [];
   #usedMs = 0;
 
-  /** @param piecesPerTurn Bounds work that goes on after the piece has returned, and is not measured. */
-  constructor(ports: Ports, piecesPerTurn = Infinity) {
+  constructor(ports: Ports) {
     this.#ports = ports;
-    this.#leastMs = SHARE_MS / piecesPerTurn;
   }
 
   /** Runs the piece now if the share allows, otherwise in a later turn. */
@@ -41,7 +38,7 @@ export class TurnShare {
       return piece();
     } finally {
       const hadShare = this.#usedMs < SHARE_MS;
-      this.#usedMs += Math.max(clock.monotonicMs() - startedMs, this.#leastMs);
+      this.#usedMs += clock.monotonicMs() - startedMs;
       if (hadShare && this.#usedMs >= SHARE_MS) timers.afterIo(() => this.#startTurn());
     }
   }

@@ -10,9 +10,9 @@ import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Ports, Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
-import { TurnShare } from '../../foundation/turn_share.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
+import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import {
   type Http1,
@@ -144,11 +144,10 @@ class Http1Server implements Http1 {
     const context = this.#options.ids.contextOf(header);
     const answer = this.#wrapResponse(response, output, context.id);
     if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
-    const pipeline = response.socket === null ? this.#pipelineOf(request.socket) : undefined;
-    if (pipeline?.add(response) === false)
+    const pipeline = this.#pipelineOf(request.socket);
+    if (response.socket === null && !pipeline.add(response))
       return answer.send(429, PROBLEM_TYPE, PIPELINE_FULL, { 'retry-after': '1' });
-    const handle = (body: IncomingRequest['body']): void =>
-      pipeline === undefined ? start(body) : pipeline.start(() => start(body));
+    const handle = (body: IncomingRequest['body']): void => pipeline.start(() => start(body));
     const start = (body: IncomingRequest['body']): void => {
       this.#options.handler(
         {
@@ -182,8 +181,11 @@ class Http1Server implements Http1 {
   }
 
   #pipelineOf(socket: Socket): PipelinedRequests {
-    const pipeline = this.#pipelines.get(socket) ?? new PipelinedRequests(socket, this.#options.ports);
-    this.#pipelines.set(socket, pipeline);
+    let pipeline = this.#pipelines.get(socket);
+    if (pipeline === undefined) {
+      pipeline = new PipelinedRequests(socket, this.#options.ports);
+      this.#pipelines.set(socket, pipeline);
+    }
     return pipeline;
   }
 
@@ -355,7 +357,6 @@ class ResponseBatcher {
 }
 
 const MAX_WAITING = 4_096;
-const STARTS_PER_TURN = 256;
 
 /**
  * The requests of one HTTP/1.1 connection that wait behind an earlier response. Node neither bounds them nor
@@ -364,15 +365,18 @@ const STARTS_PER_TURN = 256;
  * Invariant: requests start in the order of their arrival.
  */
 class PipelinedRequests {
-  readonly #turns: TurnShare;
+  readonly #pace: RequestPace;
+  /** Starts and cancellations that wait for a later turn. */
+  readonly #steps: (() => void)[] = [];
   readonly #waiting = new Set<ServerResponse>();
   #closed = false;
 
   constructor(socket: Socket, ports: Ports) {
-    this.#turns = new TurnShare(ports, STARTS_PER_TURN);
+    this.#pace = new RequestPace(ports, () => this.#runSteps());
     socket.on('close', () => {
       this.#closed = true;
-      for (const response of this.#waiting) void this.#turns.run(() => response.emit('close'));
+      for (const response of this.#waiting) this.#steps.push(() => response.emit('close'));
+      this.#runSteps();
     });
   }
 
@@ -385,6 +389,14 @@ class PipelinedRequests {
   }
 
   start(run: () => void): void {
-    void this.#turns.run(() => this.#closed || run());
+    this.#steps.push(() => this.#closed || run());
+    this.#runSteps();
+  }
+
+  #runSteps(): void {
+    while (this.#steps.length > 0 && !this.#pace.isSpent) {
+      this.#pace.spend();
+      this.#steps.shift()!();
+    }
   }
 }

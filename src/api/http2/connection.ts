@@ -26,6 +26,7 @@ import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import { CLOSING } from '../reconnect_queue.ts';
+import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
 import {
   DEFAULT_WINDOW,
@@ -142,6 +143,7 @@ export class Http2Connection implements StreamHost {
   #paused = false;
   /** Time spent on frames since the connection last let others run. */
   #busyMs = 0;
+  readonly #pace: RequestPace;
   #flushScheduled = false;
   #ending = false;
   #destroyed = false;
@@ -168,6 +170,7 @@ export class Http2Connection implements StreamHost {
     this.sender = new Sender(socket);
     this.#now = () => clock.monotonicMs();
     this.#lastReceivedMs = this.#now();
+    this.#pace = new RequestPace(options.ports, () => this.#readFrames());
     this.#resetLimiter = new TokenBucket(
       Math.min(MAX_RESET_BURST, RESET_BURST + options.limits.maxStreams),
       RESETS_PER_SECOND,
@@ -331,14 +334,18 @@ export class Http2Connection implements StreamHost {
     return at === 0 ? chunk : chunk.subarray(at);
   }
 
+  get #mustYield(): boolean {
+    return this.#busyMs >= MAX_BUSY_MS || this.#pace.isSpent;
+  }
+
   #readFrames(): void {
-    if (this.#reading || this.#destroyed || this.#ending || this.#busyMs >= MAX_BUSY_MS) return;
+    if (this.#reading || this.#destroyed || this.#ending || this.#mustYield) return;
     this.#reading = true;
     const sinceMs = this.#now() - this.#busyMs;
     let blocked = false;
     try {
       for (;;) {
-        blocked = this.sender.socketBytes >= this.maxQueuedBytes || this.#busyMs >= MAX_BUSY_MS;
+        blocked = this.sender.socketBytes >= this.maxQueuedBytes || this.#mustYield;
         if (blocked || this.#destroyed || !this.#frames.next()) break;
         this.#handleFrame();
         this.#busyMs = this.#now() - sinceMs;
@@ -581,6 +588,7 @@ export class Http2Connection implements StreamHost {
     }
     streams.set(streamId, stream);
     if (end) stream.remoteEnd();
+    this.#pace.spend();
     stream.receiver = this.options.request(stream, head, end);
   }
 

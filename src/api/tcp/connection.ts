@@ -6,6 +6,7 @@
  * the output limit fail with OVERLOADED. Each event loop turn's responses share one write, and values are
  * copied once. Every request gets exactly one response, or the connection closes.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
@@ -46,6 +47,7 @@ import {
   tooManyUploads,
 } from '../request_budget.ts';
 import { tracedRequest } from '../request_contexts.ts';
+import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import { ConnectionOutput } from './connection_output.ts';
 import { handleAdmin, handleGet, handleWrite } from './requests.ts';
@@ -53,8 +55,6 @@ import { type DoorStream, type StreamOutput, streamOpenerFor } from './streams.t
 
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
-/** After this many frames a connection lets others run: one read can bring hundreds of thousands. */
-const FRAMES_PER_TURN = 2_048;
 /** A longer frame may hold thousands of operations, and counts as one frame for each `BYTES_PER_FRAME`. */
 const SHORT_FRAME_BYTES = 8 * 1024;
 const BYTES_PER_FRAME = 128;
@@ -97,7 +97,7 @@ export class DoorConnection implements StreamOutput {
   private clientMaxFrameBytes = MAX_HELLO_BYTES;
   private hasHello = false;
   private running = 0;
-  private framesLeft = FRAMES_PER_TURN;
+  private readonly pace: RequestPace;
   private flushScheduled = false;
   private reading = false;
   private paused = false;
@@ -119,6 +119,7 @@ export class DoorConnection implements StreamOutput {
     this.output = new ConnectionOutput(socket, this.answers, context.config.maxQueuedBytesPerConnection);
     this.out = this.output.frames;
     this.largeFrames = new LargeFrames(this.frames, context.service, context.requests, this);
+    this.pace = new RequestPace(context.ports, this.flushLater);
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
     socket.on('data', (chunk) => this.onData(chunk));
     socket.on('drain', () => {
@@ -232,7 +233,7 @@ export class DoorConnection implements StreamOutput {
     let blocked = false;
     try {
       for (;;) {
-        blocked = this.running >= maxRequests || this.framesLeft <= 0 || !this.output.flushIfFull();
+        blocked = this.running >= maxRequests || this.pace.isSpent || !this.output.flushIfFull();
         if (blocked || this.closed || !this.frames.next()) break;
         this.startFrame(this.frames.opcode, this.frames.requestId);
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
@@ -254,12 +255,7 @@ export class DoorConnection implements StreamOutput {
 
   private startFrame(opcode: number, requestId: number): void {
     const { sizeBytes } = this.frames;
-    this.framesLeft -= sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME);
-    if (this.framesLeft <= 0)
-      this.context.ports.timers.afterIo(() => {
-        this.framesLeft = FRAMES_PER_TURN;
-        this.endTurn();
-      });
+    this.pace.spend(sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME));
     const large = this.largeFrames.onComplete();
     let running: Promise<void> | undefined;
     try {

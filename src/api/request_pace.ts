@@ -1,0 +1,46 @@
+/**
+ * Limits how many requests one connection starts before it lets others run. One read can bring hundreds of
+ * thousands, and most of their work happens later, where it cannot be timed. So the allowance follows the
+ * clock: it doubles while it is used up quickly, and shrinks when that takes long.
+ *
+ * A new client needs several turns of the event loop for its first response, so every turn must be short.
+ */
+import type { Ports } from '../foundation/ports.ts';
+
+const MIN_REQUESTS = 32;
+const MAX_REQUESTS = 2_048;
+const TARGET_MS = 25;
+
+export class RequestPace {
+  readonly #ports: Ports;
+  readonly #resume: () => void;
+  #allowance = MIN_REQUESTS;
+  #left = MIN_REQUESTS;
+  #refilledMs: number;
+
+  /** @param resume Called after pending I/O, when a spent allowance has been refilled. */
+  constructor(ports: Ports, resume: () => void) {
+    this.#ports = ports;
+    this.#resume = resume;
+    this.#refilledMs = ports.clock.monotonicMs();
+  }
+
+  get isSpent(): boolean {
+    return this.#left <= 0;
+  }
+
+  /** REQUIRES: not `isSpent`. */
+  spend(requests = 1): void {
+    this.#left -= requests;
+    if (this.#left <= 0) this.#ports.timers.afterIo(this.#refill);
+  }
+
+  readonly #refill = (): void => {
+    const nowMs = this.#ports.clock.monotonicMs();
+    const factor = Math.min(2, TARGET_MS / (nowMs - this.#refilledMs));
+    this.#allowance = Math.min(MAX_REQUESTS, Math.max(MIN_REQUESTS, Math.floor(this.#allowance * factor)));
+    this.#left = this.#allowance;
+    this.#refilledMs = nowMs;
+    this.#resume();
+  };
+}

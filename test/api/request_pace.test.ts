@@ -1,0 +1,28 @@
+/** Tests how many requests a connection may start in a turn of the event loop. */
+import * as assert from 'uvu/assert';
+import { RequestPace } from '../../src/api/request_pace.ts';
+import { test } from '../suite.ts';
+import { TestTime } from '../test_time.ts';
+
+test('grows while requests are cheap, and shrinks at once when they get dear', async () => {
+  const time = new TestTime();
+  let resume = (): void => undefined;
+  const pace = new RequestPace(time.ports(), () => resume());
+  const startedInTurns = async (turns: number, msEach: number): Promise<number[]> => {
+    const counts: number[] = [];
+    while (counts.length < turns) {
+      let count = 0;
+      for (; !pace.isSpent; count++) pace.spend();
+      // As the work of a request that continues after its start.
+      time.nowMs += count * msEach;
+      await new Promise<void>((resolve) => (resume = resolve));
+      counts.push(count);
+    }
+    return counts;
+  };
+  assert.equal(await startedInTurns(8, 0), [32, 64, 128, 256, 512, 1_024, 2_048, 2_048]);
+  assert.equal(await startedInTurns(3, 0.25), [2_048, 100, 100]);
+  assert.equal(await startedInTurns(3, 10), [100, 32, 32]);
+});
+
+test.run();
