@@ -95,6 +95,7 @@ test('a wrong setting is named with what was given and what is allowed', async (
     assertRejected(withConfig('{'), /is not JSON/),
     assertRejected(withConfig('[1]'), /holds no object with settings/),
     assertRejected(serveArgs(`${data}/node`, '--config', `${data}/none.json`), /none\.json can't be read/),
+    assertRejected(serveArgs(`${data}/node`, '--config', ''), /settings file is empty/),
     assertRejected(
       serveArgs(`${data}/node`, '--durability', 'maybe'),
       /"maybe", allowed: fsync, os, relaxed/,

@@ -3,8 +3,10 @@ import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { newDraftOf } from '../../src/cli/terminal/replaced_file.ts';
 import { open } from '../../src/embedded.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { realPorts } from '../../src/real_ports.ts';
 import { startServer } from '../../src/server.ts';
 import { text } from '../bytes.ts';
 import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
@@ -64,6 +66,20 @@ test('snapshot save leaves the draft of another run alone, unless it was abandon
     for (const name of kept) assert.is(fs.readFileSync(at(`saved/${name}`), 'utf8'), name);
   } finally {
     await node.stop();
+  }
+});
+
+test('names a draft in a directory that can be written and not listed', () => {
+  fs.mkdirSync(at('drop'), 0o300);
+  fs.chownSync(at('drop'), OWNER, -1);
+  fs.chmodSync(root, 0o711);
+  const user = process.geteuid!();
+  process.seteuid!(OWNER);
+  try {
+    assert.match(newDraftOf(at('drop/daily'), realPorts()), /\/daily\.[0-9a-f]{12}\.part$/);
+  } finally {
+    process.seteuid!(user);
+    fs.chmodSync(at('drop'), 0o700);
   }
 });
 

@@ -34,6 +34,7 @@ interface ParsedConfig {
 
 /** @throws KvError CONFIG_INVALID */
 export function readConfigFile(path: string): SettingsSource {
+  if (path === '') throw new KvError('CONFIG_INVALID', 'the path of the settings file is empty');
   let text: string;
   try {
     text = decodeTextFile(readFileSync(path));
