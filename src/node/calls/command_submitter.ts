@@ -41,7 +41,8 @@ interface Submission {
   readonly bytes: Uint8Array;
   readonly decoded: Command;
   readonly call: CallOptions | undefined;
-  readonly deadlineMs: number;
+  /** Set before the first wait. Most writes do not wait here, and so read no clock. */
+  deadlineMs: number | undefined;
 }
 
 export class CommandSubmitter {
@@ -79,6 +80,7 @@ export class CommandSubmitter {
     command: Extract<Command, { id: unknown }>,
   ): Promise<CommandResult> {
     const { gate, features } = this.#options;
+    this.#fixDeadline(submission);
     // A caller who will be denied must not raise the feature level.
     if (gate.mayAccess(submission.call?.identity, command) && (await features.allows('writeFingerprints')))
       return this.#authorize(submission);
@@ -109,8 +111,13 @@ export class CommandSubmitter {
       bytes,
       decoded: decoded ?? decodeCommand(bytes, 0, bytes.length, this.#maxItems),
       call,
-      deadlineMs: this.#replica.deadline(call),
+      deadlineMs: undefined,
     };
+  }
+
+  #fixDeadline(submission: Submission): number {
+    submission.deadlineMs ??= this.#replica.deadline(submission.call);
+    return submission.deadlineMs;
   }
 
   #authorize(submission: Submission): MaybePromise<CommandResult> {
@@ -119,6 +126,7 @@ export class CommandSubmitter {
     const { decoded } = submission;
     if (!gate.auth.enabled || decoded.type === 'asUser') return this.#propose(submission);
     checkOpen();
+    this.#fixDeadline(submission);
     const author = authorizeWrite(gate, barrier, decoded, submission.call?.identity);
     if (author instanceof Promise)
       return author.then((resolved) => this.#propose(asUser(submission, decoded, resolved)));
@@ -139,7 +147,9 @@ export class CommandSubmitter {
   }
 
   /** Waits until the store has reclaimed space or has given up. */
-  async #proposeWithSpace({ bytes, call, deadlineMs }: Submission): Promise<CommandResult> {
+  async #proposeWithSpace(submission: Submission): Promise<CommandResult> {
+    const { bytes, call } = submission;
+    const deadlineMs = this.#fixDeadline(submission);
     const { waiters, config } = this.#replica;
     const waitingBytes = this.#awaitingSpaceBytes;
     if (waitingBytes > 0 && waitingBytes + bytes.length > config.node.maxPendingBytes)
@@ -167,7 +177,7 @@ export class CommandSubmitter {
     const { forwarding } = this.#options;
     const { bytes, decoded, call, deadlineMs } = submission;
     checkOpen();
-    if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
+    if (raft.role !== 'leader') return forwarding.write(bytes, this.#fixDeadline(submission), call);
     if (this.#options.space.isFull) assertCannotGrowStore(decoded);
     const preflight = this.#replica.isSingleNode()
       ? engine.checkReadable(stateMachine.reads(decoded))
@@ -180,10 +190,9 @@ export class CommandSubmitter {
   /**
    * Waits for this write's preflight reads and those of earlier writes, which keeps the order of the calls.
    */
-  #proposeAfter(
-    preflight: Promise<void> | undefined,
-    { bytes, call, deadlineMs }: Submission,
-  ): Promise<CommandResult> {
+  #proposeAfter(preflight: Promise<void> | undefined, submission: Submission): Promise<CommandResult> {
+    const { bytes, call } = submission;
+    const deadlineMs = this.#fixDeadline(submission);
     const copy = new Uint8Array(bytes);
     const turn = Promise.allSettled([preflight, this.#lastPreflight]);
     this.#lastPreflight = turn;

@@ -44,9 +44,9 @@ import type { StoreClock } from './store_clock.ts';
  * The loop yields to I/O after this many consecutive turns, so that a caller awaiting puts in a loop cannot
  * starve timers.
  */
-const TURNS_BETWEEN_IO = 64;
+const TURNS_BETWEEN_IO = 128;
 /** A large write counts as several turns, because a flush needs many rounds of I/O for each memtable. */
-const BYTES_PER_TURN = 16 * 1024;
+const BYTES_PER_TURN = 8 * 1024;
 /** Reads yield to I/O after this many in a row, for the same reason. */
 const READS_BETWEEN_IO = 512;
 const FORGET_PEER_MS = 5_000;
@@ -74,6 +74,7 @@ interface ReadyLoopOptions {
   readonly stateMachine: StateMachine;
   readonly waiters: Waiters;
   readonly proposals: Proposals;
+  readonly deadline: (call?: CallOptions) => number;
   readonly reads: ReadBarrier;
   readonly snapshots: Snapshots;
   readonly clock: Clock;
@@ -130,14 +131,18 @@ export class ReadyLoop {
     return this.#failed;
   }
 
-  /** @throws KvError (as a rejection): see Proposals.add */
+  /**
+   * Without `deadlineMs`, the call's timeout starts now.
+   * @throws KvError (as a rejection): see Proposals.add
+   */
   propose(
     command: Uint8Array,
-    deadlineMs: number,
+    deadlineMs: number | undefined,
     call?: CallOptions,
     decoded?: Command,
   ): Promise<CommandResult> {
-    const result = this.#options.proposals.add(command, deadlineMs, call, decoded);
+    const { proposals, deadline } = this.#options;
+    const result = proposals.add(command, deadlineMs ?? deadline(call), call, decoded);
     this.schedule();
     return result;
   }

@@ -34,6 +34,7 @@ interface SingleNodeWriterOptions {
   readonly readyLoop: ReadyLoop;
   readonly health: Health;
   readonly storeClock: StoreClock;
+  readonly deadline: (call?: CallOptions) => number;
 }
 
 export class SingleNodeWriter {
@@ -52,13 +53,13 @@ export class SingleNodeWriter {
    */
   propose(
     bytes: Uint8Array,
-    deadlineMs: number,
+    deadlineMs: number | undefined,
     call: CallOptions | undefined,
     decoded: Command,
   ): MaybePromise<CommandResult> {
     const { readyLoop } = this.#options;
     const mayWrite = call?.moreFollow !== true && this.#isIdle() && readyLoop.tryBeginTurn();
-    const result = mayWrite ? this.#write(bytes, deadlineMs, decoded) : undefined;
+    const result = mayWrite ? this.#write(bytes, deadlineMs, call, decoded) : undefined;
     return result ?? readyLoop.propose(bytes, deadlineMs, call, decoded);
   }
 
@@ -68,7 +69,12 @@ export class SingleNodeWriter {
   }
 
   /** Returns undefined, with no effect, if the entry is too large or Raft or the log cannot take it now. */
-  #write(bytes: Uint8Array, deadlineMs: number, decoded: Command): MaybePromise<CommandResult> | undefined {
+  #write(
+    bytes: Uint8Array,
+    deadlineMs: number | undefined,
+    call: CallOptions | undefined,
+    decoded: Command,
+  ): MaybePromise<CommandResult> | undefined {
     const { raft, log, applier, proposals, readyLoop, waiters, storeClock, health } = this.#options;
     const limits = dependsOnLimits(bytes) ? proposals.encodedLimits : undefined;
     const data = this.#entry.encode(bytes, storeClock.nowMs(), limits);
@@ -79,7 +85,7 @@ export class SingleNodeWriter {
       if (!log.tryAppendSync(entry)) return undefined;
       raft.commitSingleNode(entry);
       const result = applier.applySync(entry, decoded);
-      if (result === undefined) return proposals.resultOf(entry, deadlineMs);
+      if (result === undefined) return proposals.resultOf(entry, deadlineMs ?? this.#options.deadline(call));
       waiters.check();
       return readyLoop.endTurn(result, entry.data.length);
     } catch (error) {

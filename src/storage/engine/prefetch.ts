@@ -126,7 +126,8 @@ export class Prefetch {
   }
 
   /** Keeps the records in `into`, if given. The request's buffers are not used after this call returns. */
-  #read({ keys, ranges, older, naming }: LoadRequest, into: LoadedRecords | undefined): Reading {
+  #read(request: LoadRequest, into: LoadedRecords | undefined): Reading {
+    const { keys, ranges, older, naming } = request;
     const tree = this.#tree;
     let asked = 0;
     // While the tree is fast, plain writes need no list of pending reads.
@@ -135,6 +136,15 @@ export class Prefetch {
       if (!this.#isAbsent(key) && !this.#layers.has(key)) this.#keepChecked(key, tree.getNow(key, NEWEST));
     }
     if (asked === keys.length && ranges.length === 0 && !older?.length && !naming?.length) return undefined;
+    return this.#readRest(request, asked, into);
+  }
+
+  /** A separate method, so that `#read` allocates no closure context for each write. */
+  #readRest(
+    { keys, ranges, older, naming }: LoadRequest,
+    asked: number,
+    into: LoadedRecords | undefined,
+  ): Reading {
     const versions = [...keys.slice(asked).map(newestOf), ...(older ?? []).map(copyVersion)];
     const allRanges = deduplicateRanges([...ranges, ...(naming ?? []).map(wholeRange)]);
     return inTurn([
