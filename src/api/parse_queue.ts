@@ -5,12 +5,19 @@
  * Invariants:
  * - At most one request is parsed in a turn of the event loop. After a long step the loop runs freely.
  * - Only one request is between its steps, so only one decoded copy is in memory.
+ * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
+import { KvError } from '../foundation/errors.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
 
 const LONG_STEP_MS = 20;
 /** Long enough to accept a connection and answer its request, which takes several turns. */
 const PAUSE_MS = 5;
+
+interface Steps<Decoded, Result> {
+  decode(): Decoded;
+  parse(decoded: Decoded): Result;
+}
 
 /** The end of the queue of each event loop. */
 const queueEnds = new WeakMap<Timers, Promise<unknown>>();
@@ -18,30 +25,39 @@ const queueEnds = new WeakMap<Timers, Promise<unknown>>();
 /**
  * Runs `decode`, then `parse` on its result, when the requests before are parsed. Rejects if either throws.
  * The queue does not wait for a promise that `parse` returns.
+ * @throws KvError CANCELLED if the client goes away first
  */
 export function parseInTurn<Decoded, Result>(
   { clock, timers }: Ports,
-  decode: () => Decoded,
-  parse: (decoded: Decoded) => Result,
+  request: Steps<Decoded, Result>,
+  client?: { onAborted(run: () => void): void },
 ): Promise<Awaited<Result>> {
+  let steps: typeof request | undefined = request;
   const pauseAfter = async (startedMs: number): Promise<void> => {
     await new Promise<void>((resolve) => timers.afterIo(resolve));
     if (clock.monotonicMs() - startedMs >= LONG_STEP_MS)
       await new Promise<void>((resolve) => timers.after(PAUSE_MS, resolve));
   };
   return new Promise((resolve, reject) => {
+    client?.onAborted(() => {
+      if (steps !== undefined) reject(new KvError('CANCELLED', 'the client has gone away'));
+      steps = undefined;
+    });
     const run = async (): Promise<void> => {
+      if (steps === undefined) return;
       let startedMs = clock.monotonicMs();
       try {
-        const decoded = decode();
+        const decoded = steps.decode();
         if (clock.monotonicMs() - startedMs >= LONG_STEP_MS) {
           await pauseAfter(startedMs);
           startedMs = clock.monotonicMs();
         }
-        resolve(parse(decoded) as Awaited<Result>);
+        // Without steps, the promise is rejected already.
+        resolve(steps?.parse(decoded) as Awaited<Result>);
       } catch (error) {
         reject(error);
       }
+      steps = undefined;
       await pauseAfter(startedMs);
     };
     queueEnds.set(timers, (queueEnds.get(timers) ?? Promise.resolve()).then(run));

@@ -1,6 +1,8 @@
 /** Tests that large requests are parsed one at a time, whichever door they came through. */
 import { once } from 'node:events';
-import { connect } from 'node:http2';
+import { connect, constants } from 'node:http2';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import { EtcdDoor } from '../../src/api/grpc/door.ts';
 import { PutRequest } from '../../src/api/grpc/messages/kv.ts';
@@ -11,11 +13,14 @@ import { RequestBudget, SMALL_REQUEST_BYTES } from '../../src/api/request_budget
 import { restDoor } from '../../src/api/rest/rest_door.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { sendHttp } from '../hostile/whole_request.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { settled, TestTime } from '../test_time.ts';
 import { turns, until } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
 import { u32 } from './grpc/h2_server.ts';
+
+const LARGE = 'AAAA'.repeat(SMALL_REQUEST_BYTES / 2);
 
 test('pauses after each long step, and keeps the next request out between two steps', async () => {
   const time = new TestTime();
@@ -25,7 +30,9 @@ test('pauses after each long step, and keeps the next request out between two st
     time.nowMs += 500;
     return steps.push(name);
   };
-  const results = ['a', 'b'].map((name) => parseInTurn(ports, long(`decode ${name}`), long(`parse ${name}`)));
+  const results = ['a', 'b'].map((name) =>
+    parseInTurn(ports, { decode: long(`decode ${name}`), parse: long(`parse ${name}`) }),
+  );
   for (let count = 1; count <= 4; count++) {
     await settled();
     assert.is(steps.length, count);
@@ -38,7 +45,7 @@ test('pauses after each long step, and keeps the next request out between two st
 test('parses one quick request a turn, past one that fails and one that goes on running', async () => {
   const ports = new TestTime().ports();
   let begun = 0;
-  const queue = (parse: () => unknown) => parseInTurn(ports, () => begun++, parse);
+  const queue = (parse: () => unknown) => parseInTurn(ports, { decode: () => begun++, parse });
   const failed = queue(() => JSON.parse('{')).catch((error: Error) => error.name);
   void queue(() => new Promise(() => undefined));
   const last = queue(() => 'last');
@@ -47,6 +54,21 @@ test('parses one quick request a turn, past one that fails and one that goes on 
   await turns(1);
   assert.ok(begun < 3);
   assert.is(await last, 'last');
+});
+
+test('lets go of a request at once when its client has gone', async () => {
+  const time = new TestTime();
+  const ports = time.ports();
+  await parseInTurn(ports, { decode: Date.now, parse: () => (time.nowMs += 500) });
+  let abort = (): void => undefined;
+  const queued = new WeakRef({ decode: () => assert.unreachable('it was decoded'), parse: () => 0 });
+  const result = parseInTurn(ports, queued.deref()!, { onAborted: (run) => (abort = run) });
+  abort();
+  assert.is(await codeOf(result), 'CANCELLED');
+  await turns(1);
+  setFlagsFromString('--expose-gc');
+  runInNewContext('gc')();
+  assert.is(queued.deref(), undefined);
 });
 
 test('large requests over REST, the gateway and gRPC wait for the queue, and small ones do not', async () => {
@@ -77,16 +99,31 @@ test('large requests over REST, the gateway and gRPC wait for the queue, and sma
       post('/v3/kv/put', { key: btoa('k'), value }),
       overGrpc(value),
     ]);
+  const holdQueue = () => parseInTurn(ports, { decode: Date.now, parse: () => (time.nowMs += 500) });
   try {
-    await parseInTurn(ports, Date.now, () => (time.nowMs += 500));
+    await holdQueue();
     const before = service.store.revision;
-    const large = putEverywhere('AAAA'.repeat(SMALL_REQUEST_BYTES / 2));
+    const large = putEverywhere(LARGE);
     await until(() => requests.heldBytes > 6 * SMALL_REQUEST_BYTES, 'the large requests have arrived');
     assert.equal(await putEverywhere('AAAA'), [200, 200, 200]);
     assert.is(service.store.revision, before + 3);
     await time.advance(5);
     assert.equal(await large, [200, 200, 200]);
     assert.is(service.store.revision, before + 6);
+
+    await holdQueue();
+    const body = JSON.stringify({ then: [{ type: 'put', key: 'k', value: LARGE }] });
+    const abandoned = [
+      ['/v1/txn', body],
+      ['/v3/kv/put', JSON.stringify({ key: btoa('k'), value: LARGE })],
+    ].map(([path, json]) => session.request({ ':method': 'POST', ':path': path }).end(json));
+    await until(() => requests.heldBytes > 2 * LARGE.length, 'the next ones have arrived');
+    await putEverywhere('AAAA');
+    for (const stream of abandoned) stream.close(constants.NGHTTP2_CANCEL);
+    await until(() => requests.heldBytes === 0, 'their clients have gone');
+    await time.advance(5);
+    await putEverywhere(LARGE);
+    assert.is(service.store.revision, before + 12);
   } finally {
     session.destroy();
     await door.close();

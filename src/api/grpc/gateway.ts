@@ -92,7 +92,9 @@ export function gateway(options: GatewayOptions): HttpHandler {
       if (!(body instanceof Promise)) return begin(measuredText(options, body));
       admitCaller(options.service, context)
         .then(() => body)
-        .then((bytes) => parseInTurn(options.ports, () => measuredText(options, bytes), begin))
+        .then((bytes) =>
+          parseInTurn(options.ports, { decode: () => measuredText(options, bytes), parse: begin }, reply),
+        )
         .catch((error: unknown) => fail(options, reply, error));
     } catch (error) {
       fail(options, reply, error);

@@ -181,6 +181,7 @@ class UnaryCall implements StreamReceiver {
   /** Held from the arrival of a large message, or of one whose stream stays open, until the call ends. */
   #reservation: Reservation | undefined;
   #admission: Promise<void> | undefined;
+  #leaveParseQueue: (() => void) | undefined;
   /** Applies backpressure while a large response is streamed. */
   #turnstile: BackpressureGate | undefined;
 
@@ -253,6 +254,7 @@ class UnaryCall implements StreamReceiver {
   #recordEnd(code: Code): void {
     this.#assembler.release();
     this.#reservation?.release();
+    this.#leaveParseQueue?.();
     this.#startedMs = this.#counted.end(this.#startedMs, code);
   }
 
@@ -269,14 +271,16 @@ class UnaryCall implements StreamReceiver {
   async #runLarge(message: Message): Promise<void> {
     this.#reserve(message.length);
     await this.#admit();
+    if (this.#stream.isClosed) return;
+    const parse = (bytes: Buffer): void => {
+      if (this.#stream.isClosed) return;
+      this.#reserve(bytes.length);
+      this.#run(bytes);
+    };
     await parseInTurn(
       this.#host.ports,
-      () => (this.#stream.isClosed ? undefined : bytesOf(message)),
-      (bytes) => {
-        if (bytes === undefined || this.#stream.isClosed) return;
-        this.#reserve(bytes.length);
-        this.#run(bytes);
-      },
+      { decode: () => bytesOf(message), parse },
+      { onAborted: (run) => (this.#leaveParseQueue = run) },
     );
   }
 

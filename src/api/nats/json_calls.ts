@@ -181,7 +181,7 @@ export function jsonRequest(
   return {
     head,
     isLarge,
-    parse: isLarge ? () => parseInTurn(ports, parseNow, (parsed) => parsed) : parseNow,
+    parse: isLarge ? () => parseInTurn(ports, { decode: () => undefined, parse: parseNow }) : parseNow,
   };
 }
 

@@ -10,6 +10,7 @@ import {
   measureJson,
   tooManyValues,
 } from '../../../wire/bytes/request_size.ts';
+import type { HttpResponse } from '../../http/exchange.ts';
 import { parseInTurn } from '../../parse_queue.ts';
 import { HttpProblem } from './problem.ts';
 
@@ -32,12 +33,10 @@ export function largeJsonBody<T>(
   bytes: Uint8Array,
   schema: z.ZodType<T>,
   { limits, ports }: { readonly limits: Limits; readonly ports: Ports },
+  client: Pick<HttpResponse, 'onAborted'>,
 ): Promise<T> {
-  return parseInTurn(
-    ports,
-    () => jsonText(bytes, limits),
-    (text) => parseText(text, schema, limits),
-  );
+  const parse = (text: string): T => parseText(text, schema, limits);
+  return parseInTurn(ports, { decode: () => jsonText(bytes, limits), parse }, client);
 }
 
 function jsonText(bytes: Uint8Array, limits: Limits | undefined): string {

@@ -155,7 +155,9 @@ export function route<
         body: undefined as Body,
       };
       if (body !== undefined && request.body.length > SMALL_REQUEST_BYTES)
-        return largeJsonBody(request.body, body, door).then((parsed) => handle({ ...inputs, body: parsed }));
+        return largeJsonBody(request.body, body, door, answer).then((parsed) =>
+          handle({ ...inputs, body: parsed }),
+        );
       if (body !== undefined) inputs.body = jsonBody(request.body, body, door.limits);
       return handle(inputs);
     },
