@@ -11,6 +11,7 @@
  */
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
+import { messageOf } from '../src/foundation/errors.ts';
 import { declaredBinaries, installMissing, searchPath } from './binaries.ts';
 import { testsOfChanges } from './runner/affected.ts';
 import {
@@ -51,21 +52,31 @@ const CPU_SAMPLE_INTERVAL_MS = 3_000;
 const MAX_EXTRA_JOBS = 2;
 
 const flag = { type: 'boolean', default: false } as const;
-const { values: options, positionals: words } = parseArgs({
-  allowPositionals: true,
-  options: {
-    quick: flag,
-    full: flag,
-    changed: flag,
-    since: { type: 'string', default: 'HEAD' },
-    install: flag,
-    'no-skips': flag,
-    coverage: flag,
-    record: flag,
-    help: flag,
-    jobs: { type: 'string', default: String(Math.min(2, availableParallelism())) },
-  },
-});
+const OPTIONS = {
+  quick: flag,
+  full: flag,
+  changed: flag,
+  since: { type: 'string', default: 'HEAD' },
+  install: flag,
+  'no-skips': flag,
+  coverage: flag,
+  record: flag,
+  help: flag,
+  jobs: { type: 'string', default: String(Math.min(2, availableParallelism())) },
+} as const;
+const { values: options, positionals: words } = orUsage(() =>
+  parseArgs({ allowPositionals: true, options: OPTIONS }),
+);
+
+/** Ends the process with the usage if `read` finds fault with the command line. */
+function orUsage<T>(read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    console.error(`${messageOf(error)}\n\n${USAGE}`);
+    process.exit(2);
+  }
+}
 
 function parseJobs(text: string): number {
   const count = Number(text);
@@ -74,10 +85,16 @@ function parseJobs(text: string): number {
   return count;
 }
 
+/** A word may also be the path of a test's source. */
+const matches = ({ name }: TestFile, word: string): boolean =>
+  word !== '' && name.includes(word.replace(/^(\.\/)?(build\/)?test\/(?=.)/, '').replace(/\.ts$/, '.js'));
+
 function selectFiles(): TestFile[] {
   const files = findTestFiles()
     .filter(({ slow }) => !(slow && options.quick))
-    .filter(({ name }) => words.length === 0 || words.some((word) => name.includes(word)));
+    .filter((file) => words.length === 0 || words.some((word) => matches(file, word)));
+  const unmatched = words.find((word) => !files.some((file) => matches(file, word)));
+  if (unmatched !== undefined) throw new Error(`no test file matches ${JSON.stringify(unmatched)}`);
   if (options.changed) return testsOfChanges(files, options.since);
   const long = files.filter(({ name }) => LONG_FILES.includes(name));
   if (words.length > 0 || long.length === 0) return files;
@@ -166,8 +183,8 @@ async function retryFailed(results: readonly FileResult[]): Promise<FileResult[]
 
 /** Returns whether the run passed. */
 async function main(): Promise<boolean> {
-  const jobs = parseJobs(options.jobs);
-  const files = selectFiles();
+  const jobs = orUsage(() => parseJobs(options.jobs));
+  const files = orUsage(selectFiles);
   if (options.install) installMissing([...new Set(files.flatMap(({ source }) => declaredBinaries(source)))]);
   if (options.coverage) clearCoverage();
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {

@@ -66,6 +66,13 @@ function run(files: Readonly<Record<string, string>>): { status: number | null; 
 const verdicts = (lines: readonly string[]): string[] =>
   lines.flatMap((line) => /^(ok|FAIL|skip) +(\w+)\S+\.js /.exec(line)?.slice(1).join(' ') ?? []);
 
+test('runs nothing for a wrong option or a word that selects no file, and takes the path of a source', () => {
+  const root = folderWith({ 'raft/a.test.js': testSource('false') });
+  for (const args of [['raft', 'rafft'], [''], ['--quik'], ['--jobs', '0']])
+    assert.equal(runIn(root, ...args), { status: 2, lines: [''] }, args.join(' '));
+  assert.is(runIn(root, 'test/raft/a.test.ts').lines.at(-1), '1 passed, 0 failed');
+});
+
 test('a slow test that fails once passes by its second run, and both are shown', () => {
   const { status, lines } = run({ 'a.test.js': 'false', 'b.slow.test.js': 'life === 1' });
   assert.is(status, 0);
