@@ -12,7 +12,7 @@ export class LazySignal {
   }
 
   clientGone(): void {
-    this.#abort(new KvError('CANCELLED', 'the client has gone away'));
+    this.#abort(clientGoneError());
   }
 
   closing(): void {
@@ -23,4 +23,8 @@ export class LazySignal {
     this.#reason ??= reason;
     this.#controller?.abort(this.#reason);
   }
+}
+
+export function clientGoneError(): KvError {
+  return new KvError('CANCELLED', 'the client has gone away');
 }

@@ -7,8 +7,8 @@
  * - Only one request is between its steps, so only one decoded copy is in memory.
  * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
-import { KvError } from '../foundation/errors.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
+import { clientGoneError } from './lazy_signal.ts';
 
 const LONG_STEP_MS = 20;
 /** Long enough to accept a connection and answer its request, which takes several turns. */
@@ -19,7 +19,7 @@ interface Steps<Decoded, Result> {
   parse(decoded: Decoded): Result;
 }
 
-/** The end of the queue of each event loop. */
+/** The last queued request of each node. Its doors share one `Timers`. */
 const queueEnds = new WeakMap<Timers, Promise<unknown>>();
 
 /**
@@ -40,7 +40,7 @@ export function parseInTurn<Decoded, Result>(
   };
   return new Promise((resolve, reject) => {
     client?.onAborted(() => {
-      if (steps !== undefined) reject(new KvError('CANCELLED', 'the client has gone away'));
+      if (steps !== undefined) reject(clientGoneError());
       steps = undefined;
     });
     const run = async (): Promise<void> => {
@@ -52,7 +52,7 @@ export function parseInTurn<Decoded, Result>(
           await pauseAfter(startedMs);
           startedMs = clock.monotonicMs();
         }
-        // Without steps, the promise is rejected already.
+        // If the client disconnected during the pause, the abort handler has rejected the promise.
         resolve(steps?.parse(decoded) as Awaited<Result>);
       } catch (error) {
         reject(error);

@@ -1,7 +1,7 @@
 /**
- * Limits how many requests one connection starts before it lets others run. One read can bring hundreds of
- * thousands, and most of their work happens later, where it cannot be timed. So the allowance follows the
- * clock: it doubles while it is used up quickly, and shrinks when that takes long.
+ * Limits how many requests one connection starts before it lets others run. One socket read can hold
+ * thousands. Most of their work is asynchronous, so the pace times whole batches. It doubles the batch size
+ * after a fast batch, and reduces it after a slow one.
  *
  * A new client needs several turns of the event loop for its first response, so every turn must be short.
  */

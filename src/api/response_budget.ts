@@ -21,6 +21,7 @@ import { addressLimitKey } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
+import { clientGoneError } from './lazy_signal.ts';
 
 /** A connection may always hold this much. */
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
@@ -318,7 +319,7 @@ export class ConnectionBudget implements ResponseMemory {
     if (this.#closed) return;
     this.setOutput(0);
     this.#closed = true;
-    for (const hold of [...this.#holds]) hold.abort(clientGone());
+    for (const hold of [...this.#holds]) hold.abort(clientGoneError());
     this.#budget.disconnected(this);
   }
 
@@ -351,7 +352,7 @@ class Reservation implements ResponseReservation {
   }
 
   grow(bytes: number, deadlineMs: number): Promise<void> | undefined {
-    if (this.connection.closed) return Promise.reject(clientGone());
+    if (this.connection.closed) return Promise.reject(clientGoneError());
     if (bytes <= this.bytes) return undefined;
     const { share, isKnownToRead } = this.connection;
     const { known, others } = share.waiting;
@@ -404,7 +405,3 @@ class Reservation implements ResponseReservation {
 }
 
 const freeBytes = ({ limitBytes, heldBytes }: MemoryUsage): number => limitBytes - heldBytes;
-
-function clientGone(): KvError {
-  return new KvError('CANCELLED', 'the client has gone away');
-}

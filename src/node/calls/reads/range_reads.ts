@@ -194,7 +194,7 @@ export class RangeReads {
     }
   }
 
-  /** A method of its own, so that a read that waits for its next page no longer refers to this one. */
+  /** A separate method, so that the garbage collector can free a page while the read awaits the next. */
   async #collectPage(
     request: ScanPageRequest,
     options: CallOptions | undefined,
