@@ -5,6 +5,7 @@
  */
 
 import * as assert from 'uvu/assert';
+import { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
@@ -166,6 +167,34 @@ for (const role of ['leader', 'follower'] as const) {
     await assertDiskIntact(lab, node.id);
   });
 }
+
+test('damage that apply meets right after the install starts another repair', async () => {
+  const lab = await startWithData(3);
+  const node = lab.follower(await lab.leader());
+  const machine = node.node.parts.storage.stateMachine;
+  const restore = machine.restore.bind(machine);
+  const apply = machine.apply.bind(machine);
+  let installs = 0;
+  let failed = false;
+  machine.restore = (state) => {
+    installs++;
+    restore(state);
+  };
+  machine.apply = (context, command) => {
+    if (installs === 0 || failed) return apply(context, command);
+    failed = true;
+    throw new KvError('CORRUPT', 'a table is damaged', { details: { file: 't-1', offset: 0 } });
+  };
+  await corruptValue(lab, node.id, 7);
+  assert.is(await codeOf(node.store.get(keyOf(7), { level: 'eventual' })), 'CORRUPT');
+  // These entries queue up behind the snapshot, so the install applies them before it returns.
+  for (let i = 0; !failed; i++) await putWithRetry(lab, 'queued', String(i));
+  await waitForRepair(lab, node.id);
+  assert.is(installs, 2);
+  await putWithRetry(lab, 'after', 'it');
+  assert.is(text(await node.store.get('after')), 'it');
+  await assertAllKeys(node);
+});
 
 test('a repair outlives the crash of the node that it is made from, and a restart in the middle', async () => {
   const lab = await startWithData(3);

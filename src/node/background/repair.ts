@@ -104,10 +104,9 @@ export class Repair {
     const { raft, applier, logger } = this.#replica;
     const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
     if (isSingleNode && stuck) return this.#replica.fail(error);
-    if (stuck && this.#blocked === undefined) {
-      this.#stuckIndex = applier.appliedIndex + 1;
-      this.#block();
-    }
+    // Blocked without a repair means `markDataLost`, where no entry is partly applied.
+    if (stuck && (this.#running || this.#blocked === undefined)) this.#stuckIndex = applier.appliedIndex + 1;
+    if (stuck && this.#blocked === undefined) this.#block();
     if (this.#running) return;
     this.#running = true;
     this.#replica.health.setDamaged(true);
@@ -157,10 +156,11 @@ export class Repair {
   }
 
   async #run(): Promise<void> {
-    const { logger } = this.#replica;
+    const { logger, applier } = this.#replica;
     for (let delayMs = RETRY_MS; !this.#closed; delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)) {
       try {
-        if (await this.#repair()) {
+        // The install resumes apply, which may hit new corruption before the attempt returns.
+        if ((await this.#repair()) && applier.appliedIndex >= this.#stuckIndex) {
           this.#running = false;
           this.#stuckIndex = 0;
           this.#replica.health.setDamaged(false);
