@@ -19,6 +19,7 @@ import {
 } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 
 reuseCommandProcess();
 
@@ -134,6 +135,8 @@ test('a snapshot of a running cluster becomes a node that holds all of it, and g
   assert.equal((await there(0, 'scan', 'kept/')).stdout.trim().split('\n'), lines);
   assert.is((await there(0, 'get', 'counted')).stdout, 'three');
   assert.match((await there(0, 'lease', 'list')).stdout, new RegExp(lease));
+  // The snapshot may hold the quota before its count, and a quota refuses nothing until it is counted.
+  await until(async () => !(await there(0, 'quota', 'list')).stdout.includes('counting'));
   assert.match((await there(1, 'put', 'kept/20', 'x')).stderr, /QUOTA_EXCEEDED/);
   await there(0, 'lease', 'revoke', lease);
   assert.is((await there(2, 'get', 'leased')).stdout, '');
