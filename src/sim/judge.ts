@@ -38,6 +38,8 @@ interface JudgeOptions {
   readonly graceMs: number;
   /** Node start times, on the recorder's clock. */
   readonly starts?: readonly number[] | undefined;
+  /** Periods in which a node's process was paused, on the recorder's clock. */
+  readonly pauses?: readonly Disturbance[];
   /** Periods in which faults may have made the cluster unavailable. */
   readonly disturbances: readonly Disturbance[];
   /**
@@ -76,7 +78,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
     ...checkWatches(watchers, history, { mustReach: options.mustReach, maybeRefused }),
     ...checkStoreTime(history),
     ...checkTtlPeriods(keyTtlPeriods(operations, watchers, history), clocks),
-    ...leases.violations(clocks.clocks.alwaysAccurate),
+    ...leases.violations(clocks.clocks.alwaysAccurate, options.pauses),
     ...checkTtlPeriods(leases.ttlPeriods(), clocks),
     ...checkNested(operations, history).violations,
     ...checkCompactions(operations, history, retainedRevisions),

@@ -246,6 +246,10 @@ class Run {
       graceMs: 2 * electionMs + EXPIRY_CHECK_MS,
       disturbances: this.#disturbances.list,
       starts: world.starts.map((atMs) => atMs + SIM_EPOCH_MS),
+      pauses: world.pauses.map(({ fromMs, toMs }) => ({
+        fromMs: fromMs + SIM_EPOCH_MS,
+        toMs: toMs + SIM_EPOCH_MS,
+      })),
       keptRevisions: histories.length === 0 ? undefined : lowOnSpace ? 0 : Math.min(...histories),
     });
   }

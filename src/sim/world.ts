@@ -110,6 +110,9 @@ export class World {
   readonly clockSettings: ClockSetting[] = [];
   /** The virtual times at which nodes were started. */
   readonly starts: number[] = [];
+  /** The pauses of processes that have ended. */
+  readonly pauses: { readonly fromMs: number; readonly toMs: number }[] = [];
+  readonly #pausedAtMs = new Map<NodeId, number>();
   /** The root random generator. Fork it instead of drawing from it. */
   readonly random: SeededRandom;
   /** The test's own process. */
@@ -196,11 +199,15 @@ export class World {
   pause(id: NodeId): void {
     this.trace.add('fault', this.node(id).lane, 'pause');
     this.node(id).process?.pause();
+    if (!this.#pausedAtMs.has(id)) this.#pausedAtMs.set(id, this.nowMs);
   }
 
   resume(id: NodeId): void {
     this.trace.add('fault', this.node(id).lane, 'resume');
     this.node(id).process?.resume();
+    const fromMs = this.#pausedAtMs.get(id);
+    if (fromMs !== undefined) this.pauses.push({ fromMs, toMs: this.nowMs });
+    this.#pausedAtMs.delete(id);
   }
 
   /** Sets a machine's wall clock offset from virtual time, and the rate of its clocks. */

@@ -7,6 +7,7 @@ import * as assert from 'uvu/assert';
 import { EventHistory } from '../../src/sim/history/events/event_history.ts';
 import type { OperationRecord } from '../../src/sim/history/events/observations.ts';
 import { checkCompactions } from '../../src/sim/history/guarantees/compaction_check.ts';
+import type { Disturbance } from '../../src/sim/history/guarantees/lease_check.ts';
 import { LeaseHistory } from '../../src/sim/history/guarantees/lease_history.ts';
 import { checkNested } from '../../src/sim/history/guarantees/nested_check.ts';
 import { checkPermissions } from '../../src/sim/history/guarantees/permission_check.ts';
@@ -36,9 +37,9 @@ function historyOf(record: readonly OperationRecord[]): EventHistory {
   return new EventHistory({ operations: record, watchers });
 }
 
-function leaseProblems(record: readonly OperationRecord[]): string[] {
+function leaseProblems(record: readonly OperationRecord[], pauses: Disturbance[] = []): string[] {
   const history = new LeaseHistory(record, watchers, historyOf(record));
-  return history.violations(true).map(({ message }) => message);
+  return history.violations(true, pauses).map(({ message }) => message);
 }
 
 test('a right store passes, and all of it is used', () => {
@@ -79,6 +80,32 @@ test('another branch, a wrong count and a lost write of a nested transaction are
   const versions = lost.byRevision.get(put.revision)!;
   versions.splice(0, versions.length);
   assert.ok(checkNested(operations, lost).violations.length > 0);
+});
+
+test('a pause during a lease excuses as much extra time as it took, and never less time', () => {
+  const lookOf = ({ results: [result] }: OperationRecord) => (result?.type === 'look' ? result : undefined);
+  const reporting = (look: OperationRecord, remainingMs: number) =>
+    withChangedOperation(look, { results: [{ ...lookOf(look)!, remainingMs }] });
+  const grantedMs = (look: OperationRecord) => {
+    const [step] = look.steps;
+    const granted = successfulOperations('leaseGrant').map(({ results: [result] }) => result);
+    const lease = granted.find(
+      (one) => one?.type === 'lease' && step?.type === 'look' && one.lease === step.lease,
+    );
+    return lease?.type === 'lease' ? lease.ttlMs : 0;
+  };
+  // A lease that is old enough for a renewed time to be a violation.
+  const look = successfulOperations('leaseLook').find(
+    (one) =>
+      lookOf(one)!.remainingMs > 1_000 && leaseProblems(reporting(one, grantedMs(one) + 499)).length === 1,
+  )!;
+  const renewed = reporting(look, grantedMs(look) + 499);
+  const pause = (toMs: number, lengthMs: number) => [{ fromMs: toMs - lengthMs, toMs }];
+  assert.equal(leaseProblems(renewed, pause(look.invokedMs, 60_000)), []);
+  assert.is(leaseProblems(renewed, pause(look.invokedMs, 0.5)).length, 1);
+  assert.is(leaseProblems(renewed, pause(look.settledMs + 1, 60_000)).length, 1);
+  assert.is(leaseProblems(renewed, pause(0, 60_000)).length, 1);
+  assert.is(leaseProblems(reporting(look, 0), pause(look.invokedMs, 60_000)).length, 1);
 });
 
 test('a time to live that begins anew or is lost, and a lease that is found after its end, are seen', () => {

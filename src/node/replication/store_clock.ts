@@ -9,8 +9,9 @@
  *
  * Invariants:
  * - `nowMs` never decreases while a node is leader, and is never earlier than the applied store time.
- * - Across a leader change it may step back by up to one message delay. The state machine hides this by using
- *   the largest entry time so far.
+ * - Across a leader change it may step back by up to one message delay, which includes a pause of the
+ *   receiver. A late sample looks like a leader that is behind, and only following it keeps TTLs from ending
+ *   early. The state machine hides the step by using the largest entry time so far.
  * - Its rate differs from the monotonic clock's by at most `SLEW`.
  */
 import type { Clock } from '../../foundation/ports.ts';

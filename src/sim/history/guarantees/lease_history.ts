@@ -21,7 +21,7 @@ import {
   type WatcherRecord,
 } from '../events/observations.ts';
 import { RevisionTimeBounds } from '../events/revision_time_bounds.ts';
-import type { TtlPeriod } from './lease_check.ts';
+import type { Disturbance, TtlPeriod } from './lease_check.ts';
 
 /** The allowed error in a node's estimate of store time, because clock updates may be delayed in transit. */
 const TTL_QUERY_TOLERANCE_MS = 500;
@@ -88,12 +88,13 @@ export class LeaseHistory {
   /**
    * Checks each lease against its keys and responses.
    * @param clocksCorrect True if all node clocks were always correct.
+   * @param pauses The periods in which a node's process was paused.
    */
-  violations(clocksCorrect: boolean): readonly Violation[] {
+  violations(clocksCorrect: boolean, pauses: readonly Disturbance[] = []): readonly Violation[] {
     const found = new Violations('lease');
     for (const lease of this.#leases.values()) {
       this.#checkEnd(lease, found);
-      if (clocksCorrect) for (const query of lease.ttlQueries) checkRemainingTtl(lease, query, found);
+      if (clocksCorrect) for (const query of lease.ttlQueries) checkRemainingTtl(lease, query, pauses, found);
     }
     return found.list;
   }
@@ -249,6 +250,7 @@ export class LeaseHistory {
 function checkRemainingTtl(
   { id, ttlMs, grant, renewals }: Lease,
   query: OperationRecord,
+  pauses: readonly Disturbance[],
   found: Violations,
 ): void {
   const [result] = query.results;
@@ -264,8 +266,13 @@ function checkRemainingTtl(
       beganFromMs = Math.max(beganFromMs, renewal.invokedMs);
   }
   const minMs = ttlMs - (settledMs - beganFromMs) - TTL_QUERY_TOLERANCE_MS;
+  // A node reads the leader's time late by as long as it was paused. If it is elected before it gets a fresh
+  // one, store time loses that much (store_clock.ts).
+  const lostMs = pauses
+    .filter(({ toMs }) => toMs >= beganFromMs && toMs <= settledMs)
+    .reduce((sum, { fromMs, toMs }) => sum + toMs - fromMs, 0);
   // An overdue lease reports 0 until it is removed.
-  const maxMs = Math.max(0, ttlMs - Math.max(0, invokedMs - beganToMs) + TTL_QUERY_TOLERANCE_MS);
+  const maxMs = Math.max(0, ttlMs - Math.max(0, invokedMs - beganToMs - lostMs) + TTL_QUERY_TOLERANCE_MS);
   if (remainingMs >= minMs && remainingMs <= maxMs) return;
   found.add(
     `lease ${id} is said to have ${Math.round(remainingMs)} ms left of ${ttlMs} ms, and must have ${Math.round(minMs)} to ${Math.round(maxMs)}`,
