@@ -99,4 +99,25 @@ test('accepts every write when only the followers run low on space that they can
     assert.ok(followers.every((id) => !lab.node(id).node.parts.diskReserve.released));
   }));
 
+test('a follower whose flush finds the disk full truncates its log, and goes on', () =>
+  withLab([64, 64, 64], async (lab) => {
+    const leader = await lab.leader();
+    const follower = lab.follower(leader);
+    const { log, engine } = follower.node.parts.storage;
+    for (let i = 0; i < 22; i++) await leader.store.put('key', VALUE);
+    await follower.store.get('key');
+    await until(() => engine.stats().frozenMemtables === 0, 'the flushes');
+    assert.ok(engine.durable!.index < follower.node.service.status().appliedIndex, 'a write is unflushed');
+    assert.ok(log.sizeBytes() > 6 * MIB, 'the log is not truncated yet');
+    const disk = lab.disks.get(follower.id)!;
+    // Another process takes all the space that becomes free, until the log shrinks.
+    disk.capacityBytes = 0;
+    // The node notices it before its next housekeeping round, which then asks for a flush.
+    follower.node.parts.diskReserve.run();
+    await until(() => log.sizeBytes() < 4 * MIB, 'the log to be truncated');
+    disk.capacityBytes = 64 * MIB;
+    await leader.store.put('after', 'it');
+    assert.is(await codeOf(follower.store.get('after')), 'fine');
+  }));
+
 test.run();

@@ -7,6 +7,7 @@
  *
  * Invariants:
  * - The log is never truncated past the tree's durable index.
+ * - Truncation never waits for a checkpoint: on a full disk, the flush needs the space that it frees.
  * - Entries are retained for followers that are replicating or loading a snapshot, up to
  *   `MAX_FOLLOWER_LOG_BYTES`, or two segments when disk space is low. Beyond that, the follower gets a
  *   snapshot.
@@ -58,8 +59,8 @@ export class Housekeeping {
   /** Cumulative applied bytes when `#durableIndex` last changed. */
   #durableBytes = 0;
   #durableIndex: number;
-  #working = false;
-  #idle: Promise<void> = Promise.resolve();
+  #currentRound: Promise<void> | undefined;
+  #currentCheckpoint: Promise<void> | undefined;
 
   constructor(options: HousekeepingOptions) {
     this.#options = options;
@@ -68,17 +69,11 @@ export class Housekeeping {
 
   /** Starts a round unless one is running. Called about once a second. */
   run(): void {
-    if (this.#working) return;
-    this.#working = true;
-    this.#idle = this.#round().then(
-      () => {
-        this.#working = false;
-      },
-      (error) => {
-        this.#working = false;
-        this.#options.onFailure(error);
-      },
-    );
+    this.#currentRound ??= this.#round()
+      .catch(this.#options.onFailure)
+      .finally(() => {
+        this.#currentRound = undefined;
+      });
   }
 
   /**
@@ -93,9 +88,9 @@ export class Housekeeping {
     return this.#options.applier.appliedConfiguration.members.length <= 1;
   }
 
-  /** Resolves when the current round, if any, has finished. */
-  idle(): Promise<void> {
-    return this.#idle;
+  /** Resolves when the current round and checkpoint, if any, have finished. */
+  async idle(): Promise<void> {
+    await Promise.all([this.#currentRound, this.#currentCheckpoint]);
   }
 
   async #round(): Promise<void> {
@@ -111,9 +106,20 @@ export class Housekeeping {
     const isUrgent = this.#options.isLowOnSpace?.() === true && applier.appliedIndex > durableIndex;
     const isDue = bytes - this.#durableBytes > config.checkpointLogBytes;
     if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
-      await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
+      this.#startCheckpoint();
     await this.#truncateLog();
     engine.releaseIdleMemory();
+  }
+
+  /** A later round truncates the entries that the checkpoint covers. */
+  #startCheckpoint(): void {
+    const { engine, applier, onFailure } = this.#options;
+    this.#currentCheckpoint ??= engine
+      .checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture)
+      .catch(onFailure)
+      .finally(() => {
+        this.#currentCheckpoint = undefined;
+      });
   }
 
   async #truncateLog(): Promise<void> {
