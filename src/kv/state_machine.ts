@@ -259,6 +259,7 @@ export class StateMachine {
   /** Restores a captured state. The engine must hold the data from the same point in the log. */
   restore(state: KvState): void {
     this.writer.revision = state.revision;
+    this.engine.restoredAt?.(state.revision);
     this.compactedAt = state.compactRevision;
     this.entryIndex = 0;
     this.writer.timeMs = state.timeMs;

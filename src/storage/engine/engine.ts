@@ -28,8 +28,9 @@ import type { Memtable } from '../memtable/memtable.ts';
 import { MemtablePool } from '../memtable/memtable.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
+import { DeadRanges } from './dead_ranges.ts';
 import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers } from './engine_layers.ts';
-import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
+import { runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
 import { MemtablePrefault } from './memtable_prefault.ts';
@@ -77,6 +78,7 @@ export class StorageEngine implements Engine {
   /** Bytes written since the last throttle update. */
   #bytesSinceUpdate = 0;
   #active: Memtable;
+  #dead: DeadRanges;
   readonly #prefault: MemtablePrefault;
   readonly #idleMemory: IdleMemory;
   #compactRevision = 0;
@@ -105,7 +107,8 @@ export class StorageEngine implements Engine {
     this.#layers = new Layers(pool, ports.timers, shared);
     this.#active = this.#layers.active;
     this.#layers.ceiling = tree.largestKey?.();
-    this.#prefetch = new Prefetch(tree, this.#layers, this, options.maxLoadedBytes);
+    this.#dead = new DeadRanges(tree.durable === undefined ? 0 : NEWEST);
+    this.#prefetch = new Prefetch(tree, this.#layers, this, ports.timers, options.maxLoadedBytes);
     this.#prefault = new MemtablePrefault((tail) => tree.prefault?.(tail));
     this.#idleMemory = new IdleMemory(this.#layers, pool, tree);
     this.#frozenIndex = tree.durable?.index ?? 0;
@@ -157,7 +160,7 @@ export class StorageEngine implements Engine {
   }
 
   page(request: ScanRequest): ScanPage {
-    const page = this.#scan(request, (round) => this.#prefetch.scan(round));
+    const page = this.#scan(new ScanMerge(request, this.#dead), (round) => this.#prefetch.scan(round));
     if (page instanceof Promise)
       throw new KvError('INTERNAL', 'the tree did not answer at once, as it had promised');
     return page;
@@ -186,11 +189,17 @@ export class StorageEngine implements Engine {
       expiresAtMs,
     );
     const bytes = key.length + value.length;
-    if ((flags & FLAG_TOMBSTONE) === 0) this.history.put(bytes + STORED_RECORD_BYTES, version === 1);
+    const isLive = (flags & FLAG_TOMBSTONE) === 0;
+    this.#dead.written(key, modRevision, isLive);
+    if (isLive) this.history.put(bytes + STORED_RECORD_BYTES, version === 1);
     else this.history.deleted();
     this.#bytesSinceUpdate += bytes;
     if (this.#throttle.limited) this.#throttle.spend(bytes);
     if (this.#bytesSinceUpdate >= THROTTLE_UPDATE_BYTES) this.#updateThrottle();
+  }
+
+  restoredAt(revision: number): void {
+    this.#dead = new DeadRanges(revision);
   }
 
   get removedRevision(): number {
@@ -229,13 +238,12 @@ export class StorageEngine implements Engine {
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
-    const merged = (): MaybePromise<ScanPage> => this.#scan(request, (round) => this.#tree.scan(round));
-    if (this.#layers.overlaps(request)) return merged();
-    // Fast path: no memtable overlaps the range, so a full page from the tree needs no merge.
-    const finish = (page: ScanPage): MaybePromise<ScanPage> =>
-      isFull(page, request) ? { records: page.records, more: page.more, owned: true } : merged();
-    const page = this.#tree.scan(request);
-    return page instanceof Promise ? page.then(finish) : finish(page);
+    const merge = new ScanMerge(request, this.#dead);
+    return this.#scan(merge, (round) =>
+      merge.takeYield()
+        ? new Promise<void>((resolve) => this.#timers.afterIo(resolve)).then(() => this.#tree.scan(round))
+        : this.#tree.scan(round),
+    );
   }
 
   versions(request: VersionsRequest): MaybePromise<ScanPage> {
@@ -274,6 +282,7 @@ export class StorageEngine implements Engine {
       this.#active = this.#layers.active;
       this.#layers.ceiling = this.#tree.largestKey?.();
       this.#prefetch.clear();
+      this.#dead = new DeadRanges(NEWEST);
       this.#compactRevision = 0;
       this.history = new HistorySizeEstimator();
       this.#frozenIndex = applied.index;
@@ -344,16 +353,8 @@ export class StorageEngine implements Engine {
     if (!this.#prefetch.isLoading) this.#layers.dropFlushed(this.#retainsFlushed);
   }
 
-  #scan(
-    request: ScanRequest,
-    readTree: (round: ScanRequest) => MaybePromise<ScanPage>,
-  ): MaybePromise<ScanPage> {
-    return runMerge(
-      new ScanMerge(request),
-      this.#layers,
-      (layer, round) => layer.memtable.scan(round),
-      readTree,
-    );
+  #scan(merge: ScanMerge, readTree: (round: ScanRequest) => MaybePromise<ScanPage>): MaybePromise<ScanPage> {
+    return runMerge(merge, this.#layers, (layer, round) => layer.memtable.scan(round), readTree);
   }
 
   /** Maps a tree error for the caller. All but NO_SPACE (retryable), CLOSED and CORRUPT fail the engine. */

@@ -15,12 +15,7 @@
 import { asError, KvError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
-import {
-  type AppliedState,
-  compareKeys,
-  type ScanRequest,
-  type StoredRecord,
-} from '../../foundation/record.ts';
+import { type AppliedState, compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { DiskError } from '../disk/disk.ts';
 import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
@@ -112,25 +107,6 @@ export class Layers {
 
   has(key: Uint8Array): boolean {
     return this.#searchOrder.some((memtable) => memtable.has(key));
-  }
-
-  /**
-   * Returns true if any memtable has a record or tombstone in this range that is visible at this revision.
-   */
-  overlaps({ start, end, revision }: ScanRequest): boolean {
-    const probe = {
-      start,
-      end,
-      revision,
-      reverse: false,
-      limit: 1,
-      maxBytes: 1,
-      keysOnly: true,
-      tombstones: true,
-    };
-    return this.#newestFirst.some(
-      ({ memtable }) => memtable.recordCount > 0 && memtable.scan(probe).records.length > 0,
-    );
   }
 
   /** Freezes the active memtable and begins a new one. */

@@ -5,6 +5,8 @@
  * the pages that have more data, and the next round resumes there. Only the tree read may be asynchronous.
  *
  * Invariants:
+ * - A scan jumps over ranges that are known to hold only deleted keys, and reports those that it finds
+ *   (dead_ranges.ts).
  * - Limits count only returned records. `more` is exact if it is exact in the sources.
  * - No record view outlives an event loop turn. Results are copied before the tree is awaited, and each round
  *   reads the memtables again.
@@ -23,10 +25,15 @@ import {
   type StoredRecord,
   type VersionsRequest,
 } from '../../foundation/record.ts';
+import { type DeadRanges, GapTracker } from './dead_ranges.ts';
 import type { Layer, Layers } from './engine_layers.ts';
 
 /** Maximum records requested from each source per round. */
 const ROUND_RECORDS = 1024;
+/** Bytes requested beyond the limit, so that a round usually includes the record that shows `more`. */
+const ROUND_EXTRA_BYTES = 4 * 1024;
+/** A scan that may wait yields to the event loop after this many tombstones. */
+const TOMBSTONES_PER_TURN = 2048;
 
 type MergedPage = { -readonly [Field in keyof ScanPage]: ScanPage[Field] };
 
@@ -39,6 +46,8 @@ interface PageMerge<Request> {
   roundWithin(treePage: ScanPage): Request;
   /** Merges one page per source, newest source first. Returns true when the result is complete. */
   mergeRound(pages: readonly ScanPage[]): boolean;
+  /** Called before the merge first waits. The result is called when it has ended. */
+  beginWaiting?(): () => void;
 }
 
 /** Enforces the record and byte limits for scan pages and version pages. */
@@ -59,7 +68,7 @@ class PageLimits {
   }
 
   get roundBytes(): number {
-    return Math.max(1, this.#maxBytes - this.#bytes + 1);
+    return Math.max(1, this.#maxBytes - this.#bytes + ROUND_EXTRA_BYTES);
   }
 
   /** Appends a record. If the page is full, sets `more` and returns false instead. */
@@ -76,12 +85,29 @@ class PageLimits {
 
 export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
   readonly #request: ScanRequest;
+  readonly #gaps: GapTracker;
+  /** The tombstones passed so far, and their number at the last yield. */
+  #tombstones = 0;
+  #tombstonesAtYield = 0;
   round: ScanRequest;
 
-  constructor(request: ScanRequest) {
+  /** REQUIRES: the request does not ask for tombstones. */
+  constructor(request: ScanRequest, dead: DeadRanges) {
     super(request.limit, request.maxBytes);
     this.#request = request;
-    this.round = this.#roundFrom(request.start, request.end);
+    this.#gaps = new GapTracker(dead, request);
+    this.round = this.#roundFrom(request.reverse ? request.end : request.start);
+  }
+
+  /** Returns true once after each long stretch of tombstones. */
+  takeYield(): boolean {
+    if (this.#tombstones - this.#tombstonesAtYield < TOMBSTONES_PER_TURN) return false;
+    this.#tombstonesAtYield = this.#tombstones;
+    return true;
+  }
+
+  beginWaiting(): () => void {
+    return this.#gaps.watchPuts();
   }
 
   roundWithin({ records, more }: ScanPage): ScanRequest {
@@ -92,7 +118,9 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
   }
 
   mergeRound(pages: readonly ScanPage[]): boolean {
-    const { reverse, tombstones } = this.#request;
+    const { reverse } = this.#request;
+    const { records } = this.page;
+    const gaps = this.#gaps;
     const sign = reverse ? -1 : 1;
     const bound = nearestEnd(pages, (a, b) => sign * compareKeys(a.key, b.key));
     const cursors = pages.filter(({ records }) => records.length > 0).map((page) => pageCursor(page.records));
@@ -101,19 +129,28 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
       const record = only === undefined ? nextByKey(cursors, reverse) : only.records[only.at++];
       if (record === undefined) break;
       if (cursors.length > 1 && bound !== undefined && sign * compareKeys(record.key, bound.key) > 0) break;
-      if ((record.flags & FLAG_TOMBSTONE) !== 0 && tombstones !== true) continue;
+      if ((record.flags & FLAG_TOMBSTONE) !== 0) {
+        this.#tombstones++;
+        gaps.tombstone(record.key);
+        continue;
+      }
+      if (gaps.isInGap) gaps.endGap(records.at(-1)?.key);
       if (!this.add(record)) return true;
     }
+    gaps.record(records.at(-1)?.key);
     if (bound === undefined) return true;
-    this.round = reverse
-      ? this.#roundFrom(this.#request.start, new Uint8Array(bound.key))
-      : this.#roundFrom(keyAfter(bound.key), this.#request.end);
+    this.round = this.#roundFrom(reverse ? new Uint8Array(bound.key) : keyAfter(bound.key));
     return false;
   }
 
-  #roundFrom(start: Uint8Array, end: Uint8Array | undefined): ScanRequest {
+  /** `position` is the round's start, or its end in reverse. Only an end may be undefined. */
+  #roundFrom(position: Uint8Array | undefined): ScanRequest {
     const { revision, reverse, keysOnly } = this.#request;
-    const limit = this.roundRecords;
+    const from = position && this.#gaps.skip(position);
+    const start = reverse ? this.#request.start : from!;
+    const end = reverse ? from : this.#request.end;
+    // Rounds double while they meet tombstones.
+    const limit = Math.min(this.roundRecords + this.#tombstones, ROUND_RECORDS);
     return { start, end, revision, reverse, limit, maxBytes: this.roundBytes, keysOnly, tombstones: true };
   }
 }
@@ -206,6 +243,7 @@ async function continueAsync<Request>(
 ): Promise<ScanPage> {
   // Pin in the same turn as the first tree read, so that the memtables match the tree's state.
   const list = layers.pin();
+  const endWaiting = merge.beginWaiting?.();
   try {
     const { records } = merge.page;
     let treePage: MaybePromise<ScanPage> = first;
@@ -216,16 +254,9 @@ async function continueAsync<Request>(
       treePage = readTree(merge.round);
     }
   } finally {
+    endWaiting?.();
     layers.unpin(list);
   }
-}
-
-/** Returns true if a page reaches a limit or the end of the range. A tree may return shorter pages. */
-export function isFull({ records, more }: ScanPage, { limit, maxBytes }: ScanRequest): boolean {
-  if (!more || records.length >= limit) return true;
-  let bytes = 0;
-  for (const { key, value } of records) bytes += key.length + value.length;
-  return bytes >= maxBytes;
 }
 
 /** A position in a list of records that is sorted in merge order. */

@@ -49,6 +49,8 @@ export interface KvEngine {
     lease: bigint,
     expiresAtMs: number,
   ): void;
+  /** Declares that no stored version is above `revision`, which the engine does not know after a start. */
+  restoredAt?(revision: number): void;
   /**
    * Declares that there will be no more reads below `revision`. The engine may discard versions superseded at
    * or below it.

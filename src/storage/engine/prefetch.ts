@@ -7,7 +7,7 @@
  *   range limits. The rest is read on demand, so the limit affects timing but never results. Without
  *   synchronous reads (RocksDB), everything is loaded.
  * - `check` proves that the data is readable before a single node logs the write. It reads ranges whole,
- *   because their limits are estimates.
+ *   because their limits are estimates, and yields between pages.
  *
  * Invariants:
  * - Only data that was read is served, with values if the read needs them. A miss is never reported as an
@@ -18,6 +18,7 @@
  * - A write that is refused after its check holds no memory once the engine has released idle memory.
  */
 import { KvError } from '../../foundation/errors.ts';
+import type { Timers } from '../../foundation/ports.ts';
 import {
   compareKeys,
   copyRecord,
@@ -53,6 +54,7 @@ export class Prefetch {
   readonly #tree: Tree;
   readonly #layers: Layers;
   readonly #engine: Scanner;
+  readonly #timers: Timers;
   readonly #limitBytes: number;
   #loaded: LoadedRecords | undefined;
   /**
@@ -64,7 +66,8 @@ export class Prefetch {
   #laterRecords: WeakMap<Uint8Array, Found> | undefined;
 
   /** @param engine scans the memtables and the tree together */
-  constructor(tree: Tree, layers: Layers, engine: Scanner, limitBytes = MAX_LOADED_BYTES) {
+  constructor(tree: Tree, layers: Layers, engine: Scanner, timers: Timers, limitBytes = MAX_LOADED_BYTES) {
+    this.#timers = timers;
     this.#tree = tree;
     this.#layers = layers;
     this.#engine = engine;
@@ -184,7 +187,8 @@ export class Prefetch {
     const { start, end, reverse } = range;
     const revision = range.revision === 0 ? NEWEST : range.revision;
     const request = { ...PAGE, start, end, revision, reverse, tombstones: true };
-    if (into === undefined) return readPages(this.#tree, { ...request, keysOnly: true }, () => true);
+    if (into === undefined)
+      return readPages(yielding(this.#tree, this.#timers), { ...request, keysOnly: true }, () => true);
     if (into.isFull) return undefined;
     const loadsAll = this.#limitBytes === Number.POSITIVE_INFINITY;
     const keysOnly = range.keysOnly && !loadsAll;
@@ -272,6 +276,17 @@ function readPages(
     return undefined;
   };
   return readFrom(first);
+}
+
+/** Reads the first page within the call, and each further one in its own turn of the event loop. */
+function yielding(source: Scanner, timers: Timers): Scanner {
+  let pages = 0;
+  return {
+    scan: (request) =>
+      pages++ === 0
+        ? source.scan(request)
+        : new Promise<void>((resolve) => timers.afterIo(resolve)).then(() => source.scan(request)),
+  };
 }
 
 function newestOf(key: Uint8Array): KeyVersion {
