@@ -116,4 +116,21 @@ test('what does not depend on limits ends alike under any', () => {
   assert.ok(free > 500, `${free} commands`);
 });
 
+test('the id of a write does not change whether it depends on limits', () => {
+  const number = fc.integer({ min: 1, max: 300 });
+  const id = fc.record({
+    session: number,
+    sequence: fc.integer({ min: 1, max: 5 }),
+    fingerprint: fc.option(number, { nil: undefined }),
+  });
+  fc.assert(
+    fc.property(anyCommand, id, (command, some) => {
+      if (command.type !== 'write') return;
+      const numbered = { ...command, id: { ...some, acknowledgedBelow: 1 } };
+      assert.is(dependsOnLimits(encodeCommand(numbered)), dependsOnLimits(encodeCommand(command)));
+    }),
+    { numRuns: 500 },
+  );
+});
+
 test.run();

@@ -296,12 +296,16 @@ export function dependsOnLimits(command: Uint8Array): boolean {
 }
 
 /**
- * Returns true for a put without a lease, a touch, or a single-key delete without `prevKv`. `at` is the
+ * Returns true for a put without a lease, a touch, or any other write without flags. `at` is the
  * offset of the write ID.
  */
 function isPlainWrite(command: Uint8Array, at: number): boolean {
   let operation = skipVarint(command, at);
-  if (command[at] !== 0) operation = skipVarint(command, skipVarint(command, operation));
+  if (command[at] !== 0) {
+    // A 0 in place of the sequence announces a fingerprint.
+    if (command[operation] === 0) operation = skipVarint(command, operation + 1);
+    operation = skipVarint(command, skipVarint(command, operation));
+  }
   const flags = command[operation + 1] as number;
   const opcode = command[operation];
   if (opcode === OP_PUT) return (flags & ~(PUT_PREV_KV | PUT_TTL)) === 0;
