@@ -9,6 +9,7 @@
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../src/foundation/errors.ts';
+import { run as applications } from './applications/run.ts';
 import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
 import { casesTooSlow, compareWith } from './compare.ts';
@@ -35,6 +36,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   ],
   engine: [engine],
   embedded: [(emit, options) => engine(emit, { ...options, peers: 'lmdb', sections: ['small', 'fsync'] })],
+  applications: [applications],
   cluster: [cluster],
   grpc: [grpc],
   scale: [scale],
@@ -49,7 +51,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
+Groups: micro, engine, applications, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -57,7 +59,7 @@ Groups: micro, engine, cluster, grpc, scale, nats, rest, secure, operate, failov
   --etcd                   cluster, grpc: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor
   --only SECTION           engine: single sections (may be repeated): SECTIONS
-  --keys N                 engine: keys of the small cases (100000)
+  --keys N                 engine: keys of the small cases; applications: records (100000)
   --large-keys N           engine: keys of the large cases (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine: draw the rows into docs/bench_engine.svg
