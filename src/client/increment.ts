@@ -1,48 +1,82 @@
 /**
- * Atomic integer counters, stored as decimal text.
+ * Increments a counter with one write. Nodes refuse that write until their upgrade is finished, and earlier
+ * releases do not know it; the counter is then changed by compare-and-set.
  *
- * Invariant: increments that arrive while one is in flight for the same key wait, and those of one group are
- * batched into one transaction. Callers that share a `Counters` therefore never conflict.
+ * Invariant: compare-and-set increments that arrive while one is in flight for the same key wait, and those
+ * of one group are batched into one transaction. Callers that share a `Counters` therefore never conflict.
  */
-import { invalidArgument } from '../foundation/errors.ts';
-import type { Key, KeyEntry, Store } from './types/store_types.ts';
+import { invalidArgument, KvError } from '../foundation/errors.ts';
+import type { Clock } from '../foundation/ports.ts';
+import type { IncrementOp } from '../kv/model/command.ts';
+import { addToCounter } from '../kv/model/counters.ts';
+import { userKey } from '../kv/model/keyspace.ts';
+import type { KeyEntry, Store } from './types/store_types.ts';
 
-/** The store methods that counters use. */
+/** After a refusal, increments use compare-and-set for this long before one tries the single write again. */
+const REFUSAL_MS = 10_000;
+
+/** The store methods that compare-and-set uses. */
 export type CounterStore = Pick<Store, 'getEntry' | 'txn'>;
 
 interface PendingIncrement {
   readonly store: CounterStore;
   readonly group: string;
-  readonly by: number;
-  readonly ttlMs: number | undefined;
+  readonly operation: IncrementOp;
   readonly resolve: (sum: number) => void;
   readonly reject: (error: unknown) => void;
 }
 
 export class Counters {
+  readonly #clock: Clock;
+  #refusedUntilMs = 0;
   /** Queued increments by key. A key is present while an increment is in flight for it. */
   readonly #queued = new Map<string, PendingIncrement[]>();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Returns the sum, from `write` if the store takes it, and otherwise from `compareAndSet`.
+   * @throws KvError INVALID_ARGUMENT, or any write error
+   */
+  async increment(
+    { ttlMs, keepTtl }: IncrementOp,
+    write: () => Promise<number>,
+    compareAndSet: () => Promise<number>,
+  ): Promise<number> {
+    // Compare-and-set cannot keep the expiry, which every increment of a window after the first has to do.
+    if (keepTtl && ttlMs > 0) return write();
+    if (this.#refusedUntilMs === 0 || this.#clock.monotonicMs() >= this.#refusedUntilMs) {
+      try {
+        return await write();
+      } catch (error) {
+        if (!(error instanceof KvError) || error.code !== 'UNSUPPORTED' || error.maybeApplied) throw error;
+        this.#refusedUntilMs = this.#clock.monotonicMs() + REFUSAL_MS;
+      }
+    }
+    return compareAndSet();
+  }
 
   /**
    * @param group Only increments of the same group share a transaction, which uses the first one's `store`.
    * @throws KvError INVALID_ARGUMENT, or any transaction error
    */
-  add(store: CounterStore, key: Key, by: number, ttlMs: number | undefined, group = ''): Promise<number> {
-    if (!Number.isSafeInteger(by)) throw invalidArgument(`by is ${by}, allowed: whole numbers`);
+  compareAndSet(store: CounterStore, operation: IncrementOp, group = ''): Promise<number> {
     return new Promise((resolve, reject) => {
-      const addition = { store, group, by, ttlMs, resolve, reject };
-      const name = Buffer.from(key).toString('latin1');
+      const addition = { store, group, operation, resolve, reject };
+      const name = Buffer.from(operation.key).toString('latin1');
       const waiting = this.#queued.get(name);
       if (waiting !== undefined) {
         waiting.push(addition);
         return;
       }
       this.#queued.set(name, [addition]);
-      void this.#drainQueue(name, Buffer.from(key));
+      void this.#drainQueue(name, userKey(operation.key));
     });
   }
 
-  async #drainQueue(name: string, key: Key): Promise<void> {
+  async #drainQueue(name: string, key: Uint8Array): Promise<void> {
     for (let waiting = this.#queued.get(name) ?? []; waiting.length > 0; ) {
       const { store, group } = waiting[0]!;
       const additions = waiting.filter((one) => one.group === group);
@@ -58,10 +92,14 @@ export class Counters {
     this.#queued.delete(name);
   }
 
-  async #applyBatch(store: CounterStore, key: Key, additions: readonly PendingIncrement[]): Promise<void> {
+  async #applyBatch(
+    store: CounterStore,
+    key: Uint8Array,
+    additions: readonly PendingIncrement[],
+  ): Promise<void> {
     let remaining = additions;
     for (let entry = await store.getEntry(key); ; ) {
-      const { possible, sums, ttlMs } = runningTotals(key, entry, remaining);
+      const { possible, sums, ttlMs } = runningTotals(entry, remaining);
       // A retry must not apply increments that were already rejected.
       remaining = possible;
       const value = sums.at(-1);
@@ -86,45 +124,31 @@ interface RunningTotals {
   readonly possible: readonly PendingIncrement[];
   /** The counter's value after each accepted increment. */
   readonly sums: readonly number[];
-  readonly ttlMs: number | undefined;
+  readonly ttlMs: number;
 }
 
-/**
- * Computes the running totals, rejecting invalid increments individually.
- * @throws KvError INVALID_ARGUMENT if the stored value is not an integer
- */
-function runningTotals(
-  key: Key,
-  entry: KeyEntry | undefined,
-  additions: readonly PendingIncrement[],
-): RunningTotals {
+/** Computes the running totals, rejecting invalid increments individually. */
+function runningTotals(entry: KeyEntry | undefined, additions: readonly PendingIncrement[]): RunningTotals {
   const possible: PendingIncrement[] = [];
   const sums: number[] = [];
-  let sum = parseCounter(key, entry);
+  let value = entry?.value;
   let expires = entry?.expiresAtMs !== undefined;
-  let ttlMs: number | undefined;
+  let ttlMs = 0;
   for (const addition of additions) {
-    const next = sum + addition.by;
-    if (!Number.isSafeInteger(next)) {
-      addition.reject(invalidArgument(`${sum} and ${addition.by} are more than a number can hold exactly`));
-    } else if (expires && addition.ttlMs === undefined) {
-      addition.reject(invalidArgument('the key expires: say with ttlMs when it does from now on; 0: never'));
-    } else {
+    const { operation, reject } = addition;
+    const sum = addToCounter(value, operation);
+    if (typeof sum !== 'number') reject(new KvError(sum.code, sum.message));
+    else if (expires && operation.keepTtl) reject(invalidArgument(CANNOT_KEEP_EXPIRY));
+    else {
       possible.push(addition);
-      sums.push(next);
-      sum = next;
-      ttlMs = addition.ttlMs ?? ttlMs;
-      expires = ttlMs !== undefined && ttlMs > 0;
+      sums.push(sum);
+      value = Buffer.from(String(sum));
+      ttlMs = operation.ttlMs;
+      expires = ttlMs > 0;
     }
   }
   return { possible, sums, ttlMs };
 }
 
-function parseCounter(key: Key, entry: KeyEntry | undefined): number {
-  if (entry === undefined) return 0;
-  const text = Buffer.from(entry.value).toString();
-  const number = Number(text);
-  if (/^[+-]?\d+$/.test(text.trim()) && Number.isSafeInteger(number)) return number;
-  const name = JSON.stringify(Buffer.from(key).toString());
-  throw invalidArgument(`the value of ${name} is no whole number: ${JSON.stringify(text.slice(0, 40))}`);
-}
+const CANNOT_KEEP_EXPIRY =
+  'the key expires: say with ttlMs when it does from now on, 0 for never; the store can keep the expiry once its upgrade is finished';

@@ -26,6 +26,7 @@ import {
   checkValue,
   type EntryCodec,
   entryOf,
+  incrementOperation,
   keyOnlyEntryOf,
   putOperation,
   touchOperation,
@@ -147,7 +148,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       const encoded = this.form.encode(value);
       checkValue(encoded, core.limits.maxValueBytes);
       const ttlMs = checkTtl(options.ttlMs);
-      if (options.lease !== undefined) return this.putLeased(key, value, options);
+      if (options.lease !== undefined || options.keepTtl) return this.putCommand(key, value, options);
       const written = core.put(key, encoded, ttlMs, options);
       return written instanceof Promise
         ? written.then(this.toPutResult)
@@ -157,8 +158,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     }
   }
 
-  /** The slow path for a put with a lease, which builds a full command. */
-  private async putLeased(key: Key, value: In, options: PutOptions): Promise<{ readonly revision: number }> {
+  /** The slow path for a put with a lease or `keepTtl`, which builds a full command. */
+  private async putCommand(key: Key, value: In, options: PutOptions): Promise<{ readonly revision: number }> {
     const operation = putOperation({ key, value, ...options }, this.form, this.core.limits);
     return this.toPutResult(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));
   }
@@ -314,22 +315,21 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return withCheckedArguments<StoreMaintenance>(admin, MAINTENANCE_CALLS, limits.strict);
   }
 
-  increment(key: Key, input: IncrementOptions = NO_OPTIONS, extra?: unknown): Promise<number> {
+  async increment(key: Key, input: IncrementOptions = NO_OPTIONS, extra?: unknown): Promise<number> {
     const { core } = this;
-    try {
-      const options = this.checked(OPTIONS.increment, input, extra);
-      checkKey(key, core.limits.maxKeyBytes);
-      core.counters ??= new Counters();
-      const { counters } = core;
-      const { by = 1, ttlMs } = options;
-      return Promise.resolve(
+    const options = this.checked(OPTIONS.increment, input, extra);
+    const operation = incrementOperation(key, options, core.limits);
+    core.counters ??= new Counters(core.ports.clock);
+    const { counters } = core;
+    const command = { type: 'write', id: NO_WRITE_ID, operation } as const;
+    return counters.increment(
+      operation,
+      async () => core.accept('increment', await core.write(command, options)).value,
+      async () =>
         withSignalAndTimeout(options, true, core.ports.timers, () =>
-          counters.add(new KvStore(core, BYTES), key, by, ttlMs),
+          counters.compareAndSet(new KvStore(core, BYTES), operation),
         ),
-      );
-    } catch (error) {
-      return Promise.reject(error);
-    }
+    );
   }
 
   withCodec<V>(codec: Codec<V>): Store<V, V, K> {

@@ -12,7 +12,8 @@ import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../fo
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';
-import type { KvEvent, TouchOp } from './model/command.ts';
+import type { IncrementOp, KvEvent, TouchOp } from './model/command.ts';
+import { counterBytes, unexpiredRecord } from './model/counters.ts';
 import { hashKey, SPACE_USER } from './model/keyspace.ts';
 import { leaseRowKey } from './model/lease_rows.ts';
 import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
@@ -80,6 +81,7 @@ export class KeyWriter {
     lease: bigint,
     prevKv: boolean,
     sub: number,
+    keepTtl = false,
   ): StoredRecord | undefined {
     const revision = this.revision;
     const isWatched = this.onEvents !== undefined && this.isWatched(key);
@@ -104,7 +106,9 @@ export class KeyWriter {
       if (version === 1) this.quotas.addUsage(key, quotaBytes(key, value), 1);
       else this.quotas.addUsage(key, value.length - (old as StoredRecord).value.length, 0);
     }
-    const expiresAtMs = ttlMs === 0 ? 0 : this.expiryAfter(ttlMs);
+    // A key that is due has ended, although the leader has not deleted it yet.
+    const keepsExpiry = keepTtl && version > 1 && (oldExpiresAtMs === 0 || oldExpiresAtMs > this.timeMs);
+    const expiresAtMs = keepsExpiry ? oldExpiresAtMs : ttlMs === 0 ? 0 : this.expiryAfter(ttlMs);
     this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, expiresAtMs);
     if (expiresAtMs === 0 && lease === 0n) versions.set(key, createRevision, version);
     else versions.invalidate(key);
@@ -137,6 +141,12 @@ export class KeyWriter {
     const value = new Uint8Array(old.value);
     this.put(operation.key, value, operation.ttlMs, this.leaseOf(old), false, sub);
     return true;
+  }
+
+  /** Writes a counter's new value. */
+  increment({ key, ttlMs, keepTtl }: IncrementOp, sum: number, sub: number): void {
+    const old = unexpiredRecord(this.engine.latest(key), this.timeMs);
+    this.put(key, counterBytes(sum), ttlMs, old === undefined ? 0n : this.leaseOf(old), false, sub, keepTtl);
   }
 
   /** Writes a tombstone over a live record at the current revision. REQUIRES: `victim` is a copy. */

@@ -22,6 +22,8 @@ import type {
   CommandResult,
   DeleteOp,
   DeleteResult,
+  IncrementOp,
+  IncrementResult,
   Operation,
   OperationResult,
   PutOp,
@@ -95,7 +97,7 @@ export class Transactions {
       if (overQuota !== undefined) return this.refuse(overQuota);
       const revision = writer.revision + 1;
       writer.revision = revision;
-      const previous = writer.put(key, value, ttlMs, 0n, prevKv, 0);
+      const previous = writer.put(key, value, ttlMs, 0n, prevKv, 0, operation.keepTtl);
       writer.publish();
       return { type: 'put', revision, previous };
     }
@@ -167,6 +169,7 @@ export class Transactions {
       limits,
       revision: writer.revision,
       compactRevision: this.options.compactRevision(),
+      timeMs: writer.timeMs,
       valuesWanted: writer.needsPrevious,
       scanBudget: { keys: limits.maxDeleteRangeKeys },
       writeBudgetBytes: writer.writeBudgetBytes,
@@ -202,6 +205,7 @@ class Execution {
   private sub = 0;
   private nextDelete = 0;
   private nextRange = 0;
+  private nextSum = 0;
   /** Versions that earlier deletes removed. Only needed when deletes overlap. */
   private readonly removed = new VersionSet();
 
@@ -229,6 +233,9 @@ class Execution {
           break;
         case 'touch':
           results.push(this.touch(operation));
+          break;
+        case 'increment':
+          results.push(this.increment(operation));
           break;
         case 'delete':
           results.push(this.delete(operation));
@@ -259,7 +266,7 @@ class Execution {
       if (ignoreValue) value = new Uint8Array(old.value);
       if (ignoreLease) lease = writer.leaseOf(old);
     }
-    const previous = writer.put(key, value, ttlMs, lease, prevKv, this.sub++);
+    const previous = writer.put(key, value, ttlMs, lease, prevKv, this.sub++, operation.keepTtl);
     return { type: 'put', revision: writer.revision, previous };
   }
 
@@ -267,6 +274,12 @@ class Execution {
     const found = this.writer.touch(operation, this.sub);
     if (found) this.sub++;
     return { type: 'touch', revision: this.revision, found };
+  }
+
+  private increment(operation: IncrementOp): IncrementResult {
+    const value = this.plan.sums[this.nextSum++] as number;
+    this.writer.increment(operation, value, this.sub++);
+    return { type: 'increment', revision: this.writer.revision, value };
   }
 
   private delete(operation: DeleteOp): DeleteResult {
@@ -345,7 +358,7 @@ const DUPLICATE: Refusal = { code: 'DUPLICATE_KEY', message: 'a key is written t
 /** Up to this many writes, comparing all pairs is cheapest. */
 const MAX_PAIRWISE_KEYS = 16;
 
-/** 'deletes' means that only deletes overlap. 'writes' means that a put or touch overlaps another write. */
+/** 'deletes' means that only deletes overlap. 'writes' means that some other write overlaps one. */
 export type WriteConflict = 'disjoint' | 'deletes' | 'writes';
 
 interface Interval {
@@ -369,8 +382,8 @@ function findConflict(txn: TxnBody): WriteConflict {
  * accepted or rejected the same way in every state.
  *
  * Writes can conflict within a branch, including its nested transactions, but not across the two branches of
- * one transaction. A put or touch that overlaps another write is rejected. Deletes may overlap each other;
- * the later one removes fewer keys.
+ * one transaction. A put, touch or increment that overlaps another write is rejected. Deletes may overlap
+ * each other; the later one removes fewer keys.
  *
  * etcd applies the same rule but misses two cases: a put followed by a delete in a later nested transaction,
  * and a put inside an open-ended delete range.

@@ -10,6 +10,7 @@ import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type {
   DeleteOp,
+  IncrementOp,
   Operation,
   PutOp,
   RangeOp,
@@ -18,6 +19,7 @@ import type {
   TouchOp,
   TxnBody,
 } from './model/command.ts';
+import { addToCounter, counterBytes, unexpiredRecord } from './model/counters.ts';
 import {
   MAX_WRITE_AMPLIFICATION_BYTES,
   recordBytes,
@@ -26,7 +28,14 @@ import {
 } from './model/limits.ts';
 import { type QuotaGrowth, type QuotaTable, quotaBytes } from './quotas.ts';
 import { RangeCollector } from './ranges/range_collector.ts';
-import { compareHolds, PutSizeIndex, type ScanBudget, scanRange, walkRange } from './ranges/txn_ranges.ts';
+import {
+  compareHolds,
+  type KeyValue,
+  PutSizeIndex,
+  type ScanBudget,
+  scanRange,
+  walkRange,
+} from './ranges/txn_ranges.ts';
 
 /** The branch chosen for a transaction and for its nested transactions. */
 export interface BranchChoice {
@@ -41,6 +50,8 @@ export interface TxnPlan {
   readonly victims: (readonly StoredRecord[])[];
   /** Each range's precomputed result, in execution order. Undefined if it must be read during execution. */
   readonly ranges: (RangeResult | undefined)[];
+  /** Each increment's sum, in execution order. */
+  readonly sums: number[];
   /** Whether the transaction writes and therefore increments the revision. */
   writes: boolean;
   /** Remaining result size budget for ranges with a limit. */
@@ -57,6 +68,7 @@ export interface PlanContext {
   readonly limits: StateMachineLimits;
   readonly revision: number;
   readonly compactRevision: number;
+  readonly timeMs: number;
   /** Whether to copy the values of deleted records even without `prevKv`. */
   readonly valuesWanted: boolean;
   /** Remaining scan budget for compares and ranges. */
@@ -126,6 +138,7 @@ class Planner {
       decision,
       victims: [],
       ranges: [],
+      sums: [],
       writes: false,
       resultBytesLeft: maxCommandBytes,
       writeBudgetBytesLeft: context.writeBudgetBytes,
@@ -148,6 +161,9 @@ class Planner {
         case 'touch':
           this.touch(operation);
           break;
+        case 'increment':
+          this.increment(operation);
+          break;
         case 'delete':
           this.delete(operation);
           break;
@@ -166,6 +182,19 @@ class Planner {
     if (old === undefined) return;
     this.plan.writes = true;
     this.chargeWrite(old, old.value.length);
+  }
+
+  private increment(operation: IncrementOp): void {
+    const { engine, timeMs } = this.context;
+    const { key } = operation;
+    const sum = addToCounter(unexpiredRecord(engine.latest(key), timeMs)?.value, operation);
+    if (typeof sum !== 'number') {
+      this.firstRefusal = sum;
+      return;
+    }
+    this.plan.writes = true;
+    this.plan.sums.push(sum);
+    if (this.growth !== undefined) addPut(this.growth, engine, { key, value: counterBytes(sum) });
   }
 
   private put(operation: PutOp): void {
@@ -278,14 +307,19 @@ class Planner {
 }
 
 /** Adds a put's change in quota usage to `growth`. */
-function addPut(growth: QuotaGrowth, engine: KvEngine, { key, value }: PutOp): void {
+function addPut(growth: QuotaGrowth, engine: KvEngine, { key, value }: KeyValue): void {
   const old = liveRecord(engine.latest(key));
   if (old === undefined) growth.add(key, quotaBytes(key, value), 1);
   else growth.add(key, value.length - old.value.length, 0);
 }
 
-function putsOf({ operations, nested }: BranchChoice, puts: PutOp[]): PutOp[] {
-  for (const operation of operations) if (operation.type === 'put') puts.push(operation);
+const LONGEST_COUNTER = counterBytes(Number.MIN_SAFE_INTEGER);
+
+function putsOf({ operations, nested }: BranchChoice, puts: KeyValue[]): KeyValue[] {
+  for (const operation of operations) {
+    if (operation.type === 'put') puts.push(operation);
+    if (operation.type === 'increment') puts.push({ key: operation.key, value: LONGEST_COUNTER });
+  }
   for (const child of nested) putsOf(child, puts);
   return puts;
 }

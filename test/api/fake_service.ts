@@ -216,6 +216,8 @@ export class FakeStore {
       case 'touch':
         if (old !== undefined) this.set(operation.key, old.value, old);
         return { type: 'touch', revision, found: old !== undefined };
+      case 'increment':
+        throw new Error('the fake service has no counters');
       case 'range':
         return this.rangeResult(old === undefined ? [] : [old]);
       case 'delete': {

@@ -62,8 +62,12 @@ function rowsFor(name: string, id: number, peer: string): readonly Row[] {
     },
     {
       record: { operation: 'txn', keys: [`${name}-count`] },
+      store: (store) => store.batch([{ type: 'put', key: `${name}-count`, value: '1' }]),
+      etcd: ['KV/Txn', { success: [{ request_put: { key: btoa(`${name}-count`), value: btoa('1') } }] }],
+    },
+    {
+      record: { operation: 'increment', keys: [`${name}-count`] },
       store: (store) => store.increment(`${name}-count`),
-      etcd: ['KV/Txn', { success: [{ request_put: { key: btoa(`${name}-count`) } }] }],
       rest: ['POST increment', { key: `${name}-count` }],
       nats: ['increment', { key: `${name}-count` }],
     },

@@ -261,7 +261,7 @@ export class Workload {
       }
       const answer = await store.txn({ compare: compares, then, else: elseSteps.flatMap(operationOf) });
       const results = answer.results.map((result) => {
-        if (result.type === 'range' || result.type === 'txn')
+        if (result.type === 'range' || result.type === 'txn' || result.type === 'increment')
           throw new Error(`nobody asked for a ${result.type}`);
         if (result.type !== 'get') return result;
         const entry = result.entry === undefined ? undefined : this.recorder.entry(result.entry);

@@ -82,6 +82,14 @@ test('each operation is understood, and what is none is refused', () => {
     ttlMs: 5,
   });
   assert.equal(parseOperation('keep a prev'), { type: 'put', key: 'a', ignoreValue: true, prevKv: true });
+  assert.equal(parseOperation('increment a'), { type: 'increment', key: 'a' });
+  assert.equal(parseOperation('increment a ttl=5 by=-2 keep-ttl'), {
+    type: 'increment',
+    key: 'a',
+    by: -2,
+    ttlMs: 5,
+    keepTtl: true,
+  });
   assert.equal(parseOperation('touch a 0'), { type: 'touch', key: 'a', ttlMs: 0 });
   assert.equal(parseOperation('get a revision=3'), { type: 'get', key: 'a', revision: 3 });
   assert.equal(parseOperation('del-range a b prev'), {
@@ -128,6 +136,9 @@ test('each operation is understood, and what is none is refused', () => {
     'get-prefix a size=1',
     'get-prefix a sort=constructor',
     'get-prefix a limit=0',
+    'increment a 2',
+    'increment a by=1.5',
+    'increment a prev',
     'touch a',
     'touch a 1 2',
     'txn',

@@ -57,8 +57,10 @@ test('a counter keeps its lease; one that expires by itself is not made to last 
   assert.is(await store.increment('leased'), 2);
   assert.is((await store.getEntry('leased'))!.lease, id);
   assert.is(await store.increment('window', { ttlMs: 60_000 }), 1);
-  assert.match(await rejectionOf(() => store.increment('window')), /the key expires: say with ttlMs/);
-  assert.is(await store.increment('window', { ttlMs: 0 }), 2);
+  const { expiresAtMs } = (await store.getEntry('window'))!;
+  assert.is(await store.increment('window'), 2);
+  assert.is((await store.getEntry('window'))!.expiresAtMs, expiresAtMs);
+  assert.is(await store.increment('window', { ttlMs: 0 }), 3);
   assert.is((await store.getEntry('window'))!.expiresAtMs, undefined);
 });
 

@@ -9,7 +9,20 @@ const NUMBERS = [0, 1, 2, 3, 10, 127, 128, 255, 1_000, 65_536, 2 ** 31 - 1, 2 **
 const TEXTS = [
   ...['', ' ', '0', '1', '-1', '1e309', '0x10', 'NaN', '9223372036854775808', 'ffffffffffffffff', '1.5'],
   ...['true', 'false', 'null', 'base64', 'utf8', 'Zi9h', '====', '30s', '1ms', '99999999999h', '2026-13-45'],
-  ...['linearizable', 'eventual', 'put', 'delete', 'range', 'txn', 'get', 'touch', '=', '>', 'descend'],
+  ...[
+    'linearizable',
+    'eventual',
+    'put',
+    'delete',
+    'range',
+    'txn',
+    'get',
+    'touch',
+    'increment',
+    '=',
+    '>',
+    'descend',
+  ],
   ...['__proto__', 'constructor', '%', '%zz', '%ff', '../', '*', '"1"', 'W/"1", "2"', '1-1', '1.2.3'],
   ...['\0', '\r\nx: y', '\u001b[2J', '\ud800', '\ufeff', 'ü€😀', '\u2028'],
 ];

@@ -8,7 +8,7 @@ import { MAX_ALARMS } from '../../src/kv/alarms.ts';
 import type { Alarm, Command, CommandResult } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
-import { compare, key, NO_ID, put, range, remove, Store, touch, txn, write } from './commands.ts';
+import { compare, increment, key, NO_ID, put, range, remove, Store, touch, txn, write } from './commands.ts';
 
 const NO_SPACE_ALARM: Alarm = { type: 'nospace', member: 2, byNode: false };
 const CORRUPT: Alarm = { type: 'corrupt', member: 0, byNode: false };
@@ -30,6 +30,7 @@ function affectedAlarms(result: CommandResult): readonly Alarm[] {
 const COMMANDS: readonly (readonly [string, Command, string, string])[] = [
   ['put', write(put('a', '1')), 'ALARM_NO_SPACE', 'ALARM_CORRUPT'],
   ['touch', write(touch('a', 5)), 'ALARM_NO_SPACE', 'ALARM_CORRUPT'],
+  ['increment', write(increment('n', 1)), 'ALARM_NO_SPACE', 'ALARM_CORRUPT'],
   ['delete', write(remove('b')), 'delete', 'ALARM_CORRUPT'],
   ['txn that reads', txn([range('a')]), 'txn', 'txn'],
   ['txn that deletes', txn([remove('b')]), 'txn', 'ALARM_CORRUPT'],

@@ -71,6 +71,7 @@ const step: fc.Arbitrary<Exclude<Operation, TxnOp>> = fc.oneof(
   }),
   fc.record({ type: fc.constant('delete' as const), key: shortKey, end: optionalEnd, prevKv: fc.boolean() }),
   fc.record({ type: fc.constant('touch' as const), key: shortKey, ttlMs: fc.constant(1) }),
+  shortKey.map((key) => ({ type: 'increment' as const, key, by: 1, ttlMs: 0, keepTtl: true })),
   fc.record({ key: shortKey, end: optionalEnd, countOnly: fc.boolean() }).map(
     (keys): RangeOp => ({
       type: 'range',
@@ -119,7 +120,8 @@ function accessedRanges(one: PlainCommand | TxnOp, leased: readonly Uint8Array[]
       continue;
     }
     const keys = { key: step.key, end: 'end' in step ? step.end : undefined };
-    if (step.type === 'range' || ('prevKv' in step && step.prevKv)) reads.push(keys);
+    if (step.type === 'range' || step.type === 'increment' || ('prevKv' in step && step.prevKv))
+      reads.push(keys);
     if (step.type !== 'range') writes.push(keys);
     if (step.type === 'put' && step.lease !== 0n)
       for (const key of leased) writes.push({ key, end: undefined });

@@ -6,6 +6,7 @@ import type {
   CommandResult,
   Compare,
   DeleteOp,
+  IncrementOp,
   Operation,
   PutOp,
   RangeOp,
@@ -61,6 +62,9 @@ export function remove(name: string, end?: string, prevKv = false): DeleteOp {
 export function touch(name: string, ttlMs: number): TouchOp {
   return { type: 'touch', key: key(name), ttlMs };
 }
+export function increment(name: string, by: number, ttlMs = 0, keepTtl = true): IncrementOp {
+  return { type: 'increment', key: key(name), by, ttlMs, keepTtl };
+}
 export function range(name: string, end?: string, more: Partial<RangeOp> = {}): RangeOp {
   const to = end === undefined ? undefined : key(end);
   return { type: 'range', key: key(name), end: to, revision: 0, ...PLAIN_SELECTION, ...more };
@@ -92,7 +96,7 @@ export function nested(
 ): TxnOp {
   return { type: 'txn', compares, success, failure };
 }
-export function write(operation: PutOp | DeleteOp | TouchOp, id: WriteId = NO_ID): Command {
+export function write(operation: PutOp | DeleteOp | TouchOp | IncrementOp, id: WriteId = NO_ID): Command {
   return { type: 'write', id, operation };
 }
 export function txn(

@@ -3,17 +3,24 @@
  * the commands that expire keys.
  */
 import * as fc from 'fast-check';
-import type { Command, Operation, TxnOp } from '../../src/kv/model/command.ts';
-import { compare, key, nested, put, range, remove, touch, txn, write } from './commands.ts';
+import type { Command, Operation, PutOp, TxnOp } from '../../src/kv/model/command.ts';
+import { compare, increment, key, nested, put, range, remove, touch, txn, write } from './commands.ts';
 
 export const NAMES = ['a', 'b', 'c', 'd', 'e', 'f'];
 const name = fc.constantFrom(...NAMES);
 const end = fc.option(fc.constantFrom(...NAMES, 'z'), { nil: undefined });
 const ttlMs = fc.constantFrom(0, 0, 5, 20);
-const ignoreFlags = fc.constantFrom({}, {}, {}, { ignoreValue: true }, { ignoreLease: true });
+const ignoreFlags = fc.constantFrom<Partial<PutOp>>(
+  {},
+  {},
+  {},
+  { ignoreValue: true },
+  { ignoreLease: true },
+  { keepTtl: true },
+);
 const leaseId = fc.constantFrom(0n, 0n, 0n, 7n, 7n, 8n, 6n);
 const putOp = fc
-  .tuple(name, fc.constantFrom('', 'x', 'y'), ttlMs, fc.boolean(), ignoreFlags, leaseId)
+  .tuple(name, fc.constantFrom('', 'x', 'y', '9', '-1'), ttlMs, fc.boolean(), ignoreFlags, leaseId)
   .map(([n, value, ttl, prevKv, ignore, lease]) => {
     const { ignoreValue, ignoreLease } = put(n, value, ignore);
     const kept = ignoreValue ? '' : value;
@@ -21,6 +28,9 @@ const putOp = fc
   });
 const deleteOp = fc.tuple(name, end, fc.boolean()).map(([n, e, prevKv]) => remove(n, e, prevKv));
 const touchOp = fc.tuple(name, ttlMs).map(([n, ttl]) => touch(n, ttl));
+const incrementOp = fc
+  .tuple(name, fc.constantFrom(1, 1, 0, -2), ttlMs, fc.boolean())
+  .map((fields) => increment(...fields));
 const revisionBound = fc.oneof(
   { weight: 4, arbitrary: fc.constant(0) },
   { weight: 1, arbitrary: fc.nat(12) },
@@ -51,15 +61,21 @@ const valueCompare = fc
   .map(([result, n, value, e]) => compare('value', result, n, value, e));
 const compares = fc.array(fc.oneof(compareOp, leaseCompare, valueCompare), { maxLength: 2 });
 const { operations } = fc.letrec<{ operations: Operation[]; txnOp: TxnOp }>((tie) => ({
-  operations: fc.array(fc.oneof({ maxDepth: 3 }, putOp, deleteOp, touchOp, rangeOp, tie('txnOp')), {
-    maxLength: 4,
-  }),
+  operations: fc.array(
+    fc.oneof({ maxDepth: 3 }, putOp, deleteOp, touchOp, incrementOp, rangeOp, tie('txnOp')),
+    {
+      maxLength: 4,
+    },
+  ),
   txnOp: fc
     .tuple(tie('operations'), compares, tie('operations'))
     .map(([success, conditions, failure]) => nested(success, conditions, failure)),
 }));
 export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
-  { weight: 3, arbitrary: fc.oneof(putOp, deleteOp, touchOp).map((operation) => write(operation)) },
+  {
+    weight: 3,
+    arbitrary: fc.oneof(putOp, deleteOp, touchOp, incrementOp).map((operation) => write(operation)),
+  },
   {
     weight: 3,
     arbitrary: fc

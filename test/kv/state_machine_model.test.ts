@@ -10,6 +10,7 @@ import type {
   Command,
   CommandResult,
   Compare,
+  IncrementOp,
   Operation,
   PutOp,
   RangeOp,
@@ -82,7 +83,7 @@ class Model {
         return 'failed DUPLICATE_KEY';
       const chosen: boolean[] = [];
       const path = this.path(command, chosen);
-      const puts = path.filter((operation) => operation.type === 'put');
+      const puts = path.filter((operation) => operation.type === 'put' || operation.type === 'increment');
       const refusal = this.refusal(puts) ?? this.refusal(path);
       if (refusal !== undefined) return refusal;
       formatResult = this.txn(command, state, chosen);
@@ -110,6 +111,10 @@ class Model {
         if (!this.items.some((item) => item.name === keyName(operation.key))) return 'failed KEY_NOT_FOUND';
       }
       if (operation.type === 'put' && operation.lease === 6n) return 'failed LEASE_NOT_FOUND';
+      if (operation.type === 'increment') {
+        const old = this.unexpired(this.items.find((item) => item.name === keyName(operation.key)));
+        if (old !== undefined && !/^-?\d+$/.test(old.value)) return 'failed INVALID_ARGUMENT';
+      }
       if (operation.type !== 'range' || operation.revision === 0) continue;
       if (operation.revision < this.compacted) return 'failed COMPACTED';
       if (operation.revision > this.revision) return 'failed FUTURE_REVISION';
@@ -133,6 +138,8 @@ class Model {
       case 'touch':
         if (found.length > 0) this.write(operation, state, found[0]);
         return `touch ${found.length} at ${seen()}`;
+      case 'increment':
+        return `sum ${this.write(operation, state, found[0])} at ${seen()}`;
       case 'put':
         this.write(operation, state, found[0]);
         return `put ${operation.prevKv ? found.map(formatItem) : ''} at ${seen()}`;
@@ -147,20 +154,40 @@ class Model {
     }
   }
 
-  private write(operation: PutOp | TouchOp, state: CommandState, old: Item | undefined): void {
+  private unexpired(item: Item | undefined): Item | undefined {
+    return item?.expiresAtMs === 0 || (item?.expiresAtMs ?? 0) > this.timeMs ? item : undefined;
+  }
+
+  /** Returns the new value. */
+  private write(
+    operation: PutOp | TouchOp | IncrementOp,
+    state: CommandState,
+    old: Item | undefined,
+  ): string {
     state.wrote = true;
     const put = operation.type === 'put' ? operation : undefined;
+    const current = this.unexpired(old);
+    const counter = operation.type === 'increment' && {
+      value: String(Number(current?.value ?? 0) + operation.by),
+      lease: current?.lease ?? 0n,
+    };
+    const { value, lease } = counter || {
+      value: put === undefined || put.ignoreValue ? old!.value : text(put.value),
+      lease: put === undefined || put.ignoreLease ? old!.lease : put.lease,
+    };
+    const kept = operation.type !== 'touch' && operation.keepTtl ? current?.expiresAtMs : undefined;
     const item: Item = {
       name: keyName(operation.key),
-      value: put === undefined || put.ignoreValue ? old!.value : text(put.value),
+      value,
       create: old?.create ?? state.next,
       mod: state.next,
       version: (old?.version ?? 0) + 1,
-      lease: put === undefined || put.ignoreLease ? old!.lease : put.lease,
-      expiresAtMs: operation.ttlMs === 0 ? 0 : this.timeMs + operation.ttlMs,
+      lease,
+      expiresAtMs: kept ?? (operation.ttlMs === 0 ? 0 : this.timeMs + operation.ttlMs),
     };
     state.items = state.items.filter((other) => other.name !== item.name).concat(item);
     state.items.sort((a, b) => (a.name < b.name ? -1 : 1));
+    return value;
   }
 
   private holds(one: Compare): boolean {
@@ -281,6 +308,7 @@ function formatResult(result: CommandResult, revision: number): string {
 function formatOpResult(result: CommandResult): string {
   const at = `at ${result.revision}`;
   if (result.type === 'put') return `put ${result.previous ? [formatRecord(result.previous)] : ''} ${at}`;
+  if (result.type === 'increment') return `sum ${result.value} ${at}`;
   if (result.type === 'touch') return `touch ${result.found ? 1 : 0} ${at}`;
   if (result.type === 'delete') return `delete ${result.deleted} ${result.previous.map(formatRecord)} ${at}`;
   if (result.type === 'range')

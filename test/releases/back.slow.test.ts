@@ -14,6 +14,7 @@ import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { contentOf, fill } from './content.ts';
 import { KEPT_RELEASES, unpackProgram } from './kept_program.ts';
@@ -87,6 +88,17 @@ test('0.1.0 applies, copies and restores the level in force, and shows it to nob
   assert.is(restore.status, 0, restore.stderr);
   assert.is(await storedLevel(path), SUPPORTED_LEVEL);
   assert.is(await storedLevel(restored), SUPPORTED_LEVEL);
+});
+
+test('this client counts at a node of the last release, which refuses the new operations', async () => {
+  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
+  const { main } = unpackProgram(KEPT_RELEASES.at(-1)!);
+  const node = await serve({ data: join(temporaryDirectory(), 'data'), clientPort, peerPort, main });
+  await using store = await connect({ endpoints: [node.endpoint] });
+  assert.equal([await store.increment('n'), await store.increment('n', { by: 4 })], [1, 5]);
+  assert.is(await codeOf(store.put('n', '1', { keepTtl: true })), 'UNSUPPORTED');
+  assert.is(await codeOf(store.txn({ then: [{ type: 'increment', key: 'n' }] })), 'UNSUPPORTED');
+  assert.is(await store.increment('n'), 6);
 });
 
 test.after(killAll);

@@ -281,6 +281,7 @@ export const LAYERS: readonly Layer[] = [
       ...BYTE_STREAMS,
       'src/client/recipes/',
       'src/service/calls.ts',
+      'src/kv/model/counters.ts',
       'src/wire/',
       KEYSPACE,
     ],

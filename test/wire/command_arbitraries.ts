@@ -54,9 +54,11 @@ const putOp = fc
     prevKv: fc.boolean(),
     ignoreValue: fc.boolean(),
     ignoreLease: fc.boolean(),
+    keepTtl: fc.boolean(),
   })
-  .map((put) => ({
+  .map(({ keepTtl, ...put }) => ({
     ...put,
+    ...(keepTtl && { keepTtl }),
     value: put.ignoreValue ? new Uint8Array(0) : put.value,
     lease: put.ignoreLease ? 0n : put.lease,
   }));
@@ -67,6 +69,16 @@ const deleteOp = fc.record({
   prevKv: fc.boolean(),
 });
 const touchOp = fc.record({ type: fc.constant('touch' as const), key: someBytes, ttlMs: safeInteger });
+const signedInteger = fc
+  .tuple(safeInteger, fc.boolean())
+  .map(([size, isNegative]) => (isNegative ? 0 - size : size));
+const incrementOp = fc.record({
+  type: fc.constant('increment' as const),
+  key: someBytes,
+  by: signedInteger,
+  ttlMs: safeInteger,
+  keepTtl: fc.boolean(),
+});
 const selectionFields = {
   limit: safeInteger,
   sortTarget: fc.constantFrom<SortTarget>('key', 'key', 'version', 'createRevision', 'modRevision', 'value'),
@@ -106,7 +118,15 @@ const compare: fc.Arbitrary<Compare> = fc
 /** Generates operation lists with transactions nested a few levels deep. */
 const { operations } = fc.letrec<{ operations: Operation[]; txn: TxnOp }>((tie) => ({
   operations: fc.array(
-    fc.oneof({ depthSize: 'small', withCrossShrink: true }, putOp, deleteOp, touchOp, rangeOp, tie('txn')),
+    fc.oneof(
+      { depthSize: 'small', withCrossShrink: true },
+      putOp,
+      deleteOp,
+      touchOp,
+      incrementOp,
+      rangeOp,
+      tie('txn'),
+    ),
     { maxLength: 5 },
   ),
   txn: fc.record({
@@ -234,7 +254,7 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
   fc.record({
     type: fc.constant('write' as const),
     id: writeId,
-    operation: fc.oneof(putOp, deleteOp, touchOp),
+    operation: fc.oneof(putOp, deleteOp, touchOp, incrementOp),
   }),
   fc.record({
     type: fc.constant('txn' as const),
@@ -295,6 +315,7 @@ const simpleResult: fc.Arbitrary<OperationResult> = fc.oneof(
     previous: records,
   }),
   fc.record({ type: fc.constant('touch' as const), revision: safeInteger, found: fc.boolean() }),
+  fc.record({ type: fc.constant('increment' as const), revision: safeInteger, value: signedInteger }),
   fc.record({
     type: fc.constant('range' as const),
     revision: safeInteger,

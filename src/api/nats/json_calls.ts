@@ -88,7 +88,7 @@ export class JsonCalls {
       ports,
       name: 'nats',
       maxBodyBytes: () => parts.output.maxPayloadBytes,
-      counters: new Counters(),
+      counters: new Counters(ports.clock),
     };
   }
 

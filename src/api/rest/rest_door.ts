@@ -19,7 +19,7 @@ export interface RestOptions extends Omit<RouteDependencies, 'counters'> {
 }
 
 export function restDoor({ service, limits, ports, others, onError }: RestOptions): HttpHandler {
-  const door = { service, limits, ports, counters: new Counters() };
+  const door = { service, limits, ports, counters: new Counters(ports.clock) };
   return (request, response) => {
     if (!request.path.startsWith(PREFIX)) {
       others(request, response);

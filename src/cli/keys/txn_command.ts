@@ -10,8 +10,10 @@
  *                | 'del' KEY ['prev'] | 'del-prefix' PREFIX ['prev'] | 'del-range' KEY END ['prev']
  *                | 'get' KEY ['revision=N'] | 'get-prefix' PREFIX view* | 'get-range' KEY END view*
  *                | 'touch' KEY MILLISECONDS
+ *                | 'increment' KEY ['by=N'] expiry*
  *                | 'txn' ('if' CONDITION)* ('then' OPERATION)* ('else' OPERATION)*
- *     change    := 'prev' | 'keep-lease' | 'ttl=MILLISECONDS'
+ *     change    := 'prev' | 'keep-lease' | expiry
+ *     expiry    := 'ttl=MILLISECONDS' | 'keep-ttl'
  *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET'
  *                | ('limit' | 'revision' | 'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
  *
@@ -20,6 +22,7 @@
  */
 import type { Command } from 'commander';
 import type {
+  IncrementFields,
   Key,
   KeyEntry,
   KeySelection,
@@ -55,7 +58,8 @@ export function addTxn(program: Command): void {
 Conditions   'value KEY = VALUE'  'version KEY > N'  'create KEY = N'  'mod KEY = N'  'lease KEY = ID'  'exists KEY'  'missing KEY'   (= != < >)
              'prefix PREFIX' or 'range KEY END' in place of KEY: true for each of these keys
              ID is decimal; write 0x before the hexadecimal id that kvorum lease prints
-Operations   'put KEY VALUE'  'keep KEY' (a put that keeps the value); with: prev, keep-lease, ttl=MILLISECONDS
+Operations   'put KEY VALUE'  'keep KEY' (a put that keeps the value); with: prev, keep-lease, ttl=MILLISECONDS, keep-ttl
+             'increment KEY'; with: by=N, ttl=MILLISECONDS, keep-ttl (the ttl applies only to a new key)
              'get KEY'  'touch KEY MILLISECONDS'  'del KEY'  'del-prefix PREFIX'  'del-range KEY END'; with: prev
              'get-prefix PREFIX'  'get-range KEY END'; with: limit=N, keys, count, counted, descend, sort=key|version|create|mod|value,
              min-mod=N, max-mod=N, min-create=N, max-create=N, revision=N
@@ -98,6 +102,8 @@ function resultLines(result: TxnOperationResult): string[] {
       ];
     case 'touch':
       return [result.found ? 'touched' : '(no such key)'];
+    case 'increment':
+      return [String(result.value)];
     case 'get':
       return [result.entry === undefined ? '(no such key)' : entryLine(result.entry)];
     case 'range': {
@@ -126,6 +132,7 @@ function resultJson(result: TxnOperationResult): Record<string, unknown> {
     case 'txn':
       return { ...result, results: result.results.map(resultJson) };
     case 'touch':
+    case 'increment':
       return { ...result };
   }
 }
@@ -250,6 +257,12 @@ export function parseOperation(text: string): TxnOperation {
       if (words.length > 0) throw syntaxError();
       return { type: 'touch', key, ttlMs };
     }
+    case 'increment':
+      return {
+        type: 'increment',
+        key: parseKeyArgument(nextWord()),
+        ...parseIncrementOptions(words, syntaxError),
+      };
     case 'txn':
       return parseNestedTxn(words, syntaxError);
     default:
@@ -264,18 +277,31 @@ function rangeOperation(
   return { type: 'range', ...keys, ...options };
 }
 
-function parsePutOptions(
-  words: readonly string[],
-  syntaxError: () => KvError,
-): { readonly prevKv?: true; readonly ignoreLease?: true; readonly ttlMs?: number } {
-  const parsed: { prevKv?: true; ignoreLease?: true; ttlMs?: number } = {};
+interface PutFlags {
+  prevKv?: true;
+  ignoreLease?: true;
+  ttlMs?: number;
+  keepTtl?: true;
+}
+
+function parsePutOptions(words: readonly string[], syntaxError: () => KvError): PutFlags {
+  const parsed: PutFlags = {};
   for (const word of words) {
     if (word === 'prev') parsed.prevKv = true;
     else if (word === 'keep-lease') parsed.ignoreLease = true;
+    else if (word === 'keep-ttl') parsed.keepTtl = true;
     else if (word.startsWith('ttl=')) parsed.ttlMs = parseDurationMs('ttl', word.slice(4));
     else throw syntaxError();
   }
   return parsed;
+}
+
+function parseIncrementOptions(words: readonly string[], syntaxError: () => KvError): IncrementFields {
+  const amount = words.find((word) => /^by=[+-]?\d+$/.test(word));
+  const others = words.filter((word) => word !== amount);
+  const { prevKv, ignoreLease, ...expiry } = parsePutOptions(others, syntaxError);
+  if (prevKv || ignoreLease) throw syntaxError();
+  return amount === undefined ? expiry : { ...expiry, by: Number(amount.slice(3)) };
 }
 
 function parseDeleteOptions(

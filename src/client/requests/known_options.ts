@@ -228,7 +228,8 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
      expireAfter expireAfterSeconds expiration expirationTtl ttlSeconds ttlSecs ttlSec ttlMillis timeToLive maxAge
      lifetime duration seconds milliseconds remainingMs`,
   ],
-  ['keepTtl persist', 'a put without ttlMs ends the expiry; touch changes it alone'],
+  ['keepTtl keepExpiry', 'put and increment take keepTtl'],
+  ['persist', 'a put without ttlMs ends the expiry; touch changes it alone'],
   ['lease leaseId session sessionId'],
   ['timeoutMs wait timeout timeoutSeconds deadline waitMs waitTime maxWait acquireTimeout block blocking'],
   ['signal abortSignal abort'],

@@ -8,10 +8,24 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
-import type { CommandResult, DeleteOp, Operation, PutOp, TouchOp } from '../../kv/model/command.ts';
+import type {
+  CommandResult,
+  DeleteOp,
+  IncrementOp,
+  Operation,
+  PutOp,
+  TouchOp,
+} from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
-import type { BatchOperation, Key, KeyEntry, PutOptions, Value } from '../types/store_types.ts';
+import type {
+  BatchOperation,
+  IncrementFields,
+  Key,
+  KeyEntry,
+  PutOptions,
+  Value,
+} from '../types/store_types.ts';
 import { storedKeyOf } from './key_range.ts';
 import type { KnownOptions } from './known_options.ts';
 import { BATCH_OPERATIONS } from './option_names.ts';
@@ -162,7 +176,7 @@ function batchOperation<In>(
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, VALUE_TOO_LARGE */
 export function putOperation<In>(
-  input: { readonly key: Key; readonly value: In } & Pick<PutOptions, 'ttlMs' | 'lease'>,
+  input: { readonly key: Key; readonly value: In } & Pick<PutOptions, 'ttlMs' | 'keepTtl' | 'lease'>,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
@@ -170,7 +184,28 @@ export function putOperation<In>(
   const value = valueBytes(input.value, form, limits);
   const ttlMs = checkTtl(input.ttlMs);
   const lease = checkedLease(input.lease);
-  return { type: 'put', key, value, ttlMs, lease, prevKv: false, ignoreValue: false, ignoreLease: false };
+  const put = {
+    type: 'put',
+    key,
+    value,
+    ttlMs,
+    lease,
+    prevKv: false,
+    ignoreValue: false,
+    ignoreLease: false,
+  } as const;
+  return input.keepTtl ? { ...put, keepTtl: true } : put;
+}
+
+/** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
+export function incrementOperation(
+  key: Key,
+  { by = 1, ttlMs, keepTtl = ttlMs === undefined }: IncrementFields,
+  limits: StoreLimits,
+): IncrementOp {
+  const stored = storedKeyOf(key, limits.maxKeyBytes);
+  if (!Number.isSafeInteger(by)) throw new KvError('INVALID_ARGUMENT', `by is ${by}, allowed: whole numbers`);
+  return { type: 'increment', key: stored, by, ttlMs: checkTtl(ttlMs), keepTtl: Boolean(keepTtl) };
 }
 
 /**

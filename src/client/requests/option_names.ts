@@ -80,13 +80,15 @@ const CONTEND: Rules<ContendOptions> = {
   ...CALL,
 };
 
+const INCREMENT = { by: ANY, ttlMs: ANY, keepTtl: FLAG };
+
 export const OPTIONS = {
   get: new KnownOptions<ReadCallOptions>('get', READ),
-  put: new KnownOptions<PutOptions>('put', { ttlMs: ANY, lease: ANY, ...CALL }),
+  put: new KnownOptions<PutOptions>('put', { ttlMs: ANY, keepTtl: FLAG, lease: ANY, ...CALL }),
   delete: callOptions('delete'),
   deleteRange: new KnownOptions<KeySelection & CallOptions>('deleteRange', { ...SELECTION, ...CALL }),
   touch: new KnownOptions('touch', { ttlMs: ANY, ...CALL }),
-  increment: new KnownOptions<IncrementOptions>('increment', { by: ANY, ttlMs: ANY, ...CALL }),
+  increment: new KnownOptions<IncrementOptions>('increment', { ...INCREMENT, ...CALL }),
   batch: callOptions('batch'),
   txn: callOptions('txn'),
   scan: new KnownOptions<ScanOptions>('scan', { ...SELECTION, ...SCAN_VIEW, ...READ }),
@@ -125,7 +127,7 @@ function byType(label: string, tables: Readonly<Record<string, object>>): Readon
 
 const TXN: Rules<TxnRequest & { type: 'txn' }> = { compare: ANY, then: ANY, else: ANY, type: oneOf('txn') };
 const KEYED = { type: ANY, key: ANY };
-const PUT = { ...KEYED, value: ANY, ttlMs: ANY, lease: ANY };
+const PUT = { ...KEYED, value: ANY, ttlMs: ANY, keepTtl: FLAG, lease: ANY };
 
 export const TXN_REQUEST = new KnownOptions('txn', TXN);
 export const COMPARE = new KnownOptions<Merged<TxnCompare>>('a comparison', {
@@ -147,6 +149,7 @@ export const TXN_OPERATIONS = byType('the operation', {
   deleteRange: { type: ANY, ...SELECTION, prevKv: FLAG },
   get: { ...KEYED, revision: ANY },
   touch: { ...KEYED, ttlMs: ANY },
+  increment: { ...KEYED, ...INCREMENT },
   range: { type: ANY, ...SELECTION, ...VIEW, revision: ANY },
   txn: TXN,
 } satisfies ByType<TxnOperation, 'limit' | keyof RevisionFilters>);

@@ -32,6 +32,7 @@ import {
   checkTtl,
   type EntryCodec,
   entryOf,
+  incrementOperation,
   putOperation,
   type StoreLimits,
   touchOperation,
@@ -97,6 +98,8 @@ function txnOperation<In>(
     }
     case 'touch':
       return touchOperation(operation.key, operation.ttlMs, limits);
+    case 'increment':
+      return incrementOperation(operation.key, operation, limits);
     case 'txn':
       return { type: 'txn', ...txnBody(operation, form, limits, depth + 1) };
   }
@@ -107,13 +110,13 @@ function txnPut<In>(
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
-  const { key, prevKv = false, ignoreLease = false, ttlMs, lease } = operation;
+  const { key, prevKv = false, ignoreLease = false, ttlMs, keepTtl, lease } = operation;
   if (ignoreLease && lease !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'a put either has a lease or keeps the one that is there');
   if (operation.ignoreValue && operation.value !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'a put either has a value or keeps the one that is there');
   if (!operation.ignoreValue) {
-    const put = putOperation({ key, value: operation.value, ttlMs, lease }, form, limits);
+    const put = putOperation({ key, value: operation.value, ttlMs, keepTtl, lease }, form, limits);
     return { ...put, prevKv, ignoreLease };
   }
   return {
@@ -125,6 +128,7 @@ function txnPut<In>(
     prevKv,
     ignoreValue: true,
     ignoreLease,
+    ...(keepTtl && { keepTtl: true }),
   };
 }
 
@@ -248,6 +252,9 @@ function resultOf<Out, K>(
     case 'touch':
       if (result.type !== 'touch') throw resultMismatchError();
       return { type: 'touch', found: result.found };
+    case 'increment':
+      if (result.type !== 'increment') throw resultMismatchError();
+      return { type: 'increment', value: result.value };
     case 'get': {
       if (result.type !== 'range') throw resultMismatchError();
       const [record] = result.records;

@@ -36,6 +36,8 @@ export interface ReadCallOptions extends CallOptions {
 export interface PutOptions extends CallOptions {
   /** The key expires this many milliseconds after the write. */
   readonly ttlMs?: number | undefined;
+  /** An existing key keeps its expiry, or its lack of one. `ttlMs` then applies only to a new key. */
+  readonly keepTtl?: boolean | undefined;
   /** The key is deleted when this lease ends. */
   readonly lease?: bigint | undefined;
 }
@@ -161,6 +163,7 @@ export type BatchOperation<V = Value> =
       readonly key: Key;
       readonly value: V;
       readonly ttlMs?: number | undefined;
+      readonly keepTtl?: boolean | undefined;
       readonly lease?: bigint | undefined;
     }
   | { readonly type: 'delete'; readonly key: Key };
@@ -172,6 +175,8 @@ interface TxnPut {
   readonly type: 'put';
   readonly key: Key;
   readonly ttlMs?: number | undefined;
+  /** As in `PutOptions`. */
+  readonly keepTtl?: boolean | undefined;
   /** The key is deleted when this lease ends. Cannot be combined with `ignoreLease`. */
   readonly lease?: bigint | undefined;
   /** Keep the lease that the key is attached to. */
@@ -186,6 +191,7 @@ export type TxnOperation<V = Value> =
   | { readonly type: 'delete'; readonly key: Key; readonly prevKv?: boolean | undefined }
   | { readonly type: 'get'; readonly key: Key; readonly revision?: number | undefined }
   | { readonly type: 'touch'; readonly key: Key; readonly ttlMs: number }
+  | ({ readonly type: 'increment'; readonly key: Key } & IncrementFields)
   /** Requires a key or a bound. Use `prefix: ''` to delete all keys. */
   | ({ readonly type: 'deleteRange'; readonly prevKv?: boolean | undefined } & DeletedKeys)
   | ({ readonly type: 'range'; readonly revision?: number | undefined } & KeySelection & RangeView)
@@ -244,6 +250,8 @@ export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
   /** `previous` is set if `prevKv` was requested. */
   | { readonly type: 'delete'; readonly deleted: number; readonly previous?: readonly KeyEntry<V, K>[] }
   | { readonly type: 'touch'; readonly found: boolean }
+  /** `value` is the sum. */
+  | { readonly type: 'increment'; readonly value: number }
   | { readonly type: 'get'; readonly entry: KeyEntry<V, K> | undefined }
   /** Values are undefined if `keysOnly` was requested. */
   | {
@@ -264,15 +272,15 @@ export interface TxnResponse<V = Uint8Array, K = Uint8Array> {
   readonly results: readonly TxnOperationResult<V, K>[];
 }
 
-export interface IncrementOptions extends CallOptions {
+export interface IncrementFields {
   /** The amount to add. Defaults to 1 and may be negative. */
   readonly by?: number | undefined;
-  /**
-   * The key expires this many milliseconds after this call, or never if 0. Required on every call if the key
-   * already has a TTL.
-   */
+  /** The key expires this many milliseconds after the write, or never if 0. Default: keeps its expiry. */
   readonly ttlMs?: number | undefined;
+  /** Applies `ttlMs` only to a new key, which makes the counter a fixed window. */
+  readonly keepTtl?: boolean | undefined;
 }
+export interface IncrementOptions extends CallOptions, IncrementFields {}
 
 /**
  * A key-value store. `In` is the value type for writes and `Out` for reads. By default writes accept strings

@@ -2,7 +2,7 @@
  * Authorizes a user's command by checking everything that it may read or write, in every branch.
  *
  * - Compares, ranges and `prevKv` need read permission.
- * - Puts, touches and deletes need write permission.
+ * - Puts, touches and deletes need write permission. An increment needs both.
  * - Attaching a key to a lease or revoking a lease needs write permission on all its keys, because ending the
  *   lease deletes them.
  * - Commands on users, roles or the whole store need the root role. A command authorized by an admin action
@@ -119,6 +119,8 @@ class CommandCheck {
         );
       case 'touch':
         return this.write(operation.key, undefined);
+      case 'increment':
+        return this.write(operation.key, undefined) ?? this.read(operation.key, undefined);
       case 'range':
         return this.read(operation.key, operation.end);
       case 'txn':

@@ -42,6 +42,18 @@ export interface PutOp {
   readonly ignoreValue: boolean;
   /** Keeps the key's current lease; `lease` is then 0n. Fails with KEY_NOT_FOUND if the key is missing. */
   readonly ignoreLease: boolean;
+  /** An existing key keeps its expiry, or its lack of one. `ttlMs` then applies only to a new key. */
+  readonly keepTtl?: true;
+}
+/** Adds to a counter (counters.ts). The key keeps its lease. */
+export interface IncrementOp {
+  readonly type: 'increment';
+  readonly key: Uint8Array;
+  /** A safe integer, possibly negative. */
+  readonly by: number;
+  /** This and `keepTtl` are as in a put. */
+  readonly ttlMs: number;
+  readonly keepTtl: boolean;
 }
 export interface DeleteOp {
   readonly type: 'delete';
@@ -103,7 +115,7 @@ export interface TxnBody {
 export interface TxnOp extends TxnBody {
   readonly type: 'txn';
 }
-export type Operation = PutOp | DeleteOp | RangeOp | TouchOp | TxnOp;
+export type Operation = PutOp | DeleteOp | RangeOp | TouchOp | IncrementOp | TxnOp;
 
 export type CompareTarget = 'value' | 'version' | 'createRevision' | 'modRevision' | 'lease';
 export type CompareResult = '=' | '!=' | '>' | '<';
@@ -131,7 +143,7 @@ export interface TxnCommand extends TxnBody {
 export interface WriteCommand {
   readonly type: 'write';
   readonly id: WriteId;
-  readonly operation: PutOp | DeleteOp | TouchOp;
+  readonly operation: PutOp | DeleteOp | TouchOp | IncrementOp;
 }
 interface OpenSessionCommand {
   readonly type: 'openSession';
@@ -225,6 +237,12 @@ export interface TouchResult {
   /** False if the key did not exist, in which case nothing was written. */
   readonly found: boolean;
 }
+export interface IncrementResult {
+  readonly type: 'increment';
+  readonly revision: number;
+  /** The counter's value after the increment. */
+  readonly value: number;
+}
 export interface RangeResult {
   readonly type: 'range';
   /** The store's revision at the time of the read. */
@@ -246,7 +264,13 @@ export interface TxnResult {
    */
   readonly results: readonly OperationResult[];
 }
-export type OperationResult = PutResult | DeleteResult | TouchResult | RangeResult | TxnResult;
+export type OperationResult =
+  | PutResult
+  | DeleteResult
+  | TouchResult
+  | IncrementResult
+  | RangeResult
+  | TxnResult;
 interface SessionResult {
   readonly type: 'session';
   readonly revision: number;
@@ -276,6 +300,7 @@ export type CommandResult =
   | PutResult
   | DeleteResult
   | TouchResult
+  | IncrementResult
   | RangeResult
   | TxnResult
   | SessionResult

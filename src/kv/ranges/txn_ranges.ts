@@ -66,14 +66,16 @@ export function readRange(
 /** Effectively unlimited, because the transaction plan has already checked the key count. */
 const ALL_KEYS = 0x7fff_fffe;
 
+export type KeyValue = Pick<PutOp, 'key' | 'value'>;
+
 /** Computes how many bytes a transaction's puts add to its range results, using prefix sums in key order. */
 export class PutSizeIndex {
-  private readonly puts: readonly PutOp[];
+  private readonly puts: readonly KeyValue[];
   /** Prefix sums: element `i` is the total size of the first `i` puts. */
   private readonly keyBytes: readonly number[];
   private readonly valueBytes: readonly number[];
 
-  constructor(operations: readonly PutOp[]) {
+  constructor(operations: readonly KeyValue[]) {
     const puts = [...operations];
     puts.sort((a, b) => compareKeys(a.key, b.key));
     const keyBytes = [0];
@@ -102,7 +104,7 @@ export class PutSizeIndex {
     let high = this.puts.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if (compareKeys((this.puts[middle] as PutOp).key, key) < 0) low = middle + 1;
+      if (compareKeys((this.puts[middle] as KeyValue).key, key) < 0) low = middle + 1;
       else high = middle;
     }
     return low;

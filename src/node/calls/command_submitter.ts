@@ -19,6 +19,7 @@ import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/com
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
 import type { Replica } from '../replication/replica.ts';
+import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
@@ -30,7 +31,7 @@ const SPACE_REPLY_MS = 250;
 interface CommandSubmitterOptions {
   readonly forwarding: Forwarding;
   readonly gate: AuthGate;
-  readonly features: Pick<FeatureGate, 'allows'>;
+  readonly features: Pick<FeatureGate, 'allows' | 'require' | 'isKnownActive'>;
   /** Resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
   readonly space: Pick<ClusterSpace, 'isShort' | 'isFull'>;
@@ -51,6 +52,8 @@ export class CommandSubmitter {
   readonly #maxItems: number;
   /** Settles when the last write that waits for its preflight reads may be proposed. */
   #lastPreflight: Promise<unknown> | undefined;
+  /** Settles when the last write that waits for the feature level has been passed on. */
+  #lastGated: Promise<unknown> | undefined;
   /** Size of the writes that wait for disk space. */
   #awaitingSpaceBytes = 0;
 
@@ -66,12 +69,51 @@ export class CommandSubmitter {
       const submission = this.#submission(bytes, decoded, call);
       const command = submission.decoded;
       checkClientCommand(command, this.#replica.config.limits, bytes.length);
-      if ('id' in command && command.id.fingerprint !== undefined)
-        return this.#submitFingerprinted(submission, command);
-      return this.#authorize(submission);
+      const needsLevel = usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
+      if (needsLevel || this.#lastGated !== undefined) return this.#submitGated(submission, needsLevel);
+      return this.#submitChecked(submission);
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  #submitChecked(submission: Submission): MaybePromise<CommandResult> {
+    const command = submission.decoded;
+    return 'id' in command && command.id.fingerprint !== undefined
+      ? this.#submitFingerprinted(submission, command)
+      : this.#authorize(submission);
+  }
+
+  /** Waits for the feature level, and for earlier writes that do, which keeps the order of the calls. */
+  #submitGated(original: Submission, needsLevel: boolean): Promise<CommandResult> {
+    this.#fixDeadline(original);
+    // Decoded anew, because `decoded` may refer to the caller's buffers.
+    const submission = { ...original, decoded: decodeCommand(original.bytes) };
+    const turn = Promise.allSettled([needsLevel && this.#requireAtomicWrites(submission), this.#lastGated]);
+    this.#lastGated = turn;
+    return turn.then(([own]) => {
+      if (this.#lastGated === turn) this.#lastGated = undefined;
+      if (own.status === 'rejected') throw own.reason;
+      return this.#submitChecked(submission);
+    });
+  }
+
+  /** @throws KvError UNSUPPORTED until the upgrade is finished; PERMISSION_DENIED, NO_LEADER */
+  async #requireAtomicWrites({ decoded, call }: Submission): Promise<void> {
+    const { gate, features, barrier } = this.#options;
+    // A caller who will be denied must not raise the feature level.
+    if (gate.auth.enabled && decoded.type !== 'asUser')
+      await authorizeWrite(gate, barrier, decoded, call?.identity);
+    // Earlier releases have `increment` too, so it must not end an upgraded node's way back: its callers fall
+    // back on compare-and-set. In a cluster, `allows` also spares each refused write a query of all members.
+    const operation = decoded.type === 'write' ? decoded.operation : undefined;
+    const hasFallback = operation?.type === 'increment' && !(operation.keepTtl && operation.ttlMs > 0);
+    if (!hasFallback && this.#replica.isSingleNode()) return features.require('atomicWrites');
+    if (await features.allows('atomicWrites')) return;
+    throw new KvError(
+      'UNSUPPORTED',
+      `${FEATURES.atomicWrites.what} needs a finished upgrade: see "kvorum upgrade status"`,
+    );
   }
 
   /** Drops the fingerprint while a member may run a release that cannot decode it. */

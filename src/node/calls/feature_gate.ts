@@ -69,6 +69,11 @@ export class FeatureGate {
     this.#releases = new MemberReleases({ own: this.#own, raft: replica.raft, rpc });
   }
 
+  /** Returns true if this node has seen that the feature may be used. False only means: ask. */
+  isKnownActive(feature: Feature): boolean {
+    return this.#level >= featureSpec(feature).since;
+  }
+
   /**
    * Resolves if the feature may be used. Await this before sending a command or call that older releases
    * cannot handle.

@@ -6,7 +6,7 @@
  *
  * Invariant: a feature is never removed from the table, and its level never changes.
  */
-import type { Command } from '../../kv/model/command.ts';
+import type { Command, Operation } from '../../kv/model/command.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -36,11 +36,25 @@ export const FEATURES = {
     isStored: true,
   },
   writeFingerprints: { since: 2, what: 'the check of an Idempotency-Key for reuse', isStored: true },
+  atomicWrites: { since: 2, what: 'an increment in one write, or a write with keepTtl', isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
 
 export type Feature = keyof typeof FEATURES;
 
 export const featureSpec = (feature: Feature): FeatureSpec => FEATURES[feature];
+
+/** Returns whether a client's command needs `atomicWrites`, in any branch. */
+export function usesAtomicWrites(command: Command): boolean {
+  if (command.type === 'write') return isAtomicWrite(command.operation);
+  return command.type === 'txn' && isAtomicWrite(command);
+}
+
+function isAtomicWrite(operation: Operation): boolean {
+  if (operation.type === 'put') return operation.keepTtl === true;
+  if (operation.type === 'txn')
+    return operation.success.some(isAtomicWrite) || operation.failure.some(isAtomicWrite);
+  return operation.type === 'increment';
+}
 
 const LEVEL_KEY: Uint8Array = Uint8Array.of(SPACE_SYSTEM, 0x76);
 

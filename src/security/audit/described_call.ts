@@ -141,7 +141,7 @@ function describeWrite(command: Command | undefined, answer: unknown): CallDescr
       const keys = new AffectedKeys();
       keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
       const lease = operation.type === 'put' && operation.lease !== 0n ? leaseField(operation.lease) : '';
-      const setsTtl = operation.type === 'touch' || (operation.type === 'put' && operation.ttlMs > 0);
+      const setsTtl = operation.type === 'touch' || (operation.type !== 'delete' && operation.ttlMs > 0);
       const ttl = setsTtl ? numberField('ttlMs', operation.ttlMs) : '';
       return { operation: operation.type, fields: keys.fields() + lease + ttl };
     }

@@ -282,7 +282,8 @@ function stepAnswerOf(result: OperationResult): ModelStepResult {
     case 'txn':
       return { type: 'txn', ...answerOf(result) };
     case 'touch':
-      throw new Error('nobody asked for a touch');
+    case 'increment':
+      throw new Error(`nobody asked for a ${result.type}`);
   }
 }
 

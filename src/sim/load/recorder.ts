@@ -365,7 +365,7 @@ export class ClientRecorder implements ChannelObserver {
     this.#checkRevision(operation, revision);
     operation.succeeded = succeeded;
     return results.map((result) => {
-      if (result.type === 'range' || result.type === 'txn')
+      if (result.type === 'range' || result.type === 'txn' || result.type === 'increment')
         throw new Error(`nobody asked for a ${result.type}`);
       if (result.type !== 'get') return result;
       return { type: 'get', entry: result.entry === undefined ? undefined : entrySeen(result.entry) };

@@ -83,6 +83,8 @@ function describeOperation(operation: Operation): string {
     }
     case 'touch':
       return `touch ${key}${ttlText(operation.ttlMs)}`;
+    case 'increment':
+      return `increment ${key} by ${operation.by}${ttlText(operation.ttlMs)}`;
     default:
       return `${operation.type} ${key}${endText(operation.end)}`;
   }
@@ -121,6 +123,8 @@ export function describeResult(result: CommandResult): string {
       return `revision ${result.revision}, deleted ${result.deleted}`;
     case 'touch':
       return `revision ${result.revision}${result.found ? '' : ', no such key'}`;
+    case 'increment':
+      return `revision ${result.revision}, sum ${result.value}`;
     case 'range':
       return `${describeRecords(result.records)}${result.more ? ' and more' : ''}`;
     case 'txn': {

@@ -2,7 +2,7 @@
  * Binary encoding of commands. The client encodes a command once, and nodes log and replicate those bytes.
  *
  *     command  := version:u8(1) kind:u8 body
- *     kind 1     write         id operation                      (put, delete or touch)
+ *     kind 1     write         id operation                      (put, delete, touch or increment)
  *     kind 2     txn           id count*compare count*operation count*operation
  *                                                                (operation_codec.ts; success, failure)
  *     kind 3     openSession   -

@@ -12,8 +12,12 @@
  *     txn     5  0     count*compare count*operation count*operation  (success, failure)
  *     select  6  flags selection key [end] [revision:varint]          (selection_codec.ts)
  *                flags: 2 end, 4 revision present
+ *     increment 7  flags key amount:varint ttlMs:varint
+ *                flags: 1 keepTtl, 2 the amount is subtracted
+ *     put     8  as number 1, with keepTtl. Earlier releases call an unknown number UNSUPPORTED, but an
+ *                unknown flag a protocol error.
  *
- * Operation numbers 7 and above are unassigned.
+ * Operation numbers 9 and above are unassigned.
  *
  *     compare := head:u8 key [end] operand        head: target + 8 (end present) + 16 * relation
  *     target  := 0 value | 1 version | 2 createRevision | 3 modRevision | 4 lease
@@ -31,6 +35,7 @@ import type {
   CompareResult,
   CompareTarget,
   DeleteOp,
+  IncrementOp,
   Operation,
   PutOp,
   RangeOp,
@@ -47,6 +52,8 @@ const OP_RANGE = 3;
 export const OP_TOUCH = 4;
 const OP_TXN = 5;
 const OP_SELECT = 6;
+const OP_INCREMENT = 7;
+const OP_PUT_KEEPING_TTL = 8;
 
 export const PUT_PREV_KV = 1;
 export const PUT_TTL = 2;
@@ -57,6 +64,9 @@ const PUT_FLAGS = 31;
 const DELETE_PREV_KV = 1;
 const DELETE_END = 2;
 const DELETE_FLAGS = 3;
+const INCREMENT_KEEP_TTL = 1;
+const INCREMENT_NEGATIVE = 2;
+const INCREMENT_FLAGS = 3;
 const RANGE_KEYS_ONLY = 1;
 const RANGE_END = 2;
 const RANGE_REVISION = 4;
@@ -81,6 +91,9 @@ export function writeOperation(writer: ByteWriter, operation: Operation, depth =
       break;
     case 'touch':
       writer.u8(OP_TOUCH).u8(0).byteString(operation.key).varint(operation.ttlMs);
+      break;
+    case 'increment':
+      writeIncrement(writer, operation);
       break;
     case 'txn':
       writer.u8(OP_TXN).u8(0);
@@ -112,6 +125,10 @@ export function readOperation(reader: ByteReader, depth = 0): Operation {
     }
     case OP_SELECT:
       return readSelect(reader, flags);
+    case OP_INCREMENT:
+      return readIncrement(reader, flags);
+    case OP_PUT_KEEPING_TTL:
+      return { ...readPut(reader, flags), keepTtl: true };
     default:
       throw new KvError('UNSUPPORTED', `unknown operation ${number}`);
   }
@@ -169,7 +186,7 @@ export function maxOperationBytes(operation: Operation): number {
   if (operation.type === 'txn') return 2 + maxTxnBytes(operation);
   const size = operation.key.length + 48;
   if (operation.type === 'put') return size + operation.value.length;
-  if (operation.type === 'touch') return size;
+  if (operation.type === 'touch' || operation.type === 'increment') return size;
   const end = operation.end === undefined ? 0 : operation.end.length;
   return size + end + (operation.type === 'range' ? 48 : 0);
 }
@@ -185,7 +202,7 @@ export function maxTxnBytes({ compares, success, failure }: TxnBody): number {
 
 function writePut(writer: ByteWriter, operation: PutOp): void {
   const { key, value, ttlMs, lease, prevKv, ignoreValue, ignoreLease } = operation;
-  writer.u8(OP_PUT);
+  writer.u8(operation.keepTtl ? OP_PUT_KEEPING_TTL : OP_PUT);
   writer.u8(
     (prevKv ? PUT_PREV_KV : 0) |
       (ttlMs !== 0 ? PUT_TTL : 0) |
@@ -215,6 +232,18 @@ function readPut(reader: ByteReader, flags: number): PutOp {
 }
 
 const NO_VALUE = new Uint8Array(0);
+
+function writeIncrement(writer: ByteWriter, { key, by, ttlMs, keepTtl }: IncrementOp): void {
+  writer.u8(OP_INCREMENT).u8((keepTtl ? INCREMENT_KEEP_TTL : 0) | (by < 0 ? INCREMENT_NEGATIVE : 0));
+  writer.byteString(key).varint(Math.abs(by)).varint(ttlMs);
+}
+
+function readIncrement(reader: ByteReader, flags: number): IncrementOp {
+  if (flags > INCREMENT_FLAGS) throw malformed(`flags ${flags} of an increment`);
+  const key = reader.byteString();
+  const by = (flags & INCREMENT_NEGATIVE) === 0 ? reader.varint() : -requireNonZero(reader.varint());
+  return { type: 'increment', key, by, ttlMs: reader.varint(), keepTtl: (flags & INCREMENT_KEEP_TTL) !== 0 };
+}
 
 function writeDelete(writer: ByteWriter, operation: DeleteOp): void {
   const { key, end, prevKv } = operation;

@@ -7,12 +7,13 @@
  *     kind 3  delete     deleted:varint count*record
  *     kind 4  touch      found:u8
  *     kind 5  range      more:u8 count*record           (key count equals record count)
- *     kind 6  txn        succeeded:u8 count*result      (results of kinds 1 to 6 and 11)
+ *     kind 6  txn        succeeded:u8 count*result      (results of kinds 1 to 6, 11 and 12)
  *     kind 7  session    session:varint
  *     kind 8  failed     code:u8 message:string         (code numbers: errors.ts)
  *     kind 9  done       -
  *     kind 10 lease      lease:u64 ttlMs:varint
  *     kind 11 range      count:varint more:u8 count*record
+ *     kind 12 increment  negative:u8 magnitude:varint
  *     kind 20 alarms     count*alarm                    (maintenance_codec.ts)
  *
  *     record := present:u8 flags:u8 key value mod:varint create:varint version:varint sub:varint
@@ -47,6 +48,7 @@ const KIND_FAILED = 8;
 const KIND_DONE = 9;
 const KIND_LEASE = 10;
 const KIND_RANGE_COUNTED = 11;
+const KIND_INCREMENT = 12;
 
 /** Minimum encoded size of a result, used to validate list counts. */
 export const MIN_RESULT_BYTES = 2;
@@ -67,6 +69,10 @@ export function encodeResult(result: CommandResult, writer: ByteWriter): void {
       return;
     case 'touch':
       writer.u8(KIND_TOUCH).varint(result.revision).bool(result.found);
+      return;
+    case 'increment':
+      writer.u8(KIND_INCREMENT).varint(result.revision);
+      writer.bool(result.value < 0).varint(Math.abs(result.value));
       return;
     case 'range':
       encodeRange(result, writer);
@@ -135,6 +141,8 @@ function decodeOperationResult(
       return { type: 'delete', revision, deleted: reader.varint(), previous: decodeRecords(reader) };
     case KIND_TOUCH:
       return { type: 'touch', revision, found: reader.bool() };
+    case KIND_INCREMENT:
+      return { type: 'increment', revision, value: decodeSigned(reader) };
     case KIND_RANGE:
     case KIND_RANGE_COUNTED:
       return decodeRange(reader, revision, kind === KIND_RANGE_COUNTED);
@@ -143,6 +151,13 @@ function decodeOperationResult(
     default:
       return undefined;
   }
+}
+
+function decodeSigned(reader: ByteReader): number {
+  const isNegative = reader.bool();
+  const magnitude = reader.varint();
+  if (isNegative && magnitude === 0) throw malformed('a negative 0');
+  return isNegative ? -magnitude : magnitude;
 }
 
 function decodeTxn(reader: ByteReader, revision: number, depth: number): TxnResult {

@@ -31,12 +31,18 @@ test('every one of many additions at once counts, each with a sum of its own', a
   );
 });
 
-test('a key that expires needs to be told when it does from now on', async () => {
-  await rest.post('increment', { key: 'brief', ttlMs: 60_000 });
-  assert.match((await rest.post('increment', { key: 'brief' }, 400)).detail, 'the key expires');
+test('a counter keeps its expiry unless it is given another', async () => {
+  const expiry = async () =>
+    (await rest.json('kv/brief', { headers: { accept: 'application/json' } })).expiresAtMs;
+  await rest.post('increment', { key: 'brief', ttlMs: 60_000, keepTtl: true });
+  const first = await expiry();
+  assert.type(first, 'number');
+  await rest.post('increment', { key: 'brief' });
+  await rest.post('increment', { key: 'brief', ttlMs: 900_000, keepTtl: true });
+  const { results } = await rest.post('txn', { then: [{ type: 'increment', key: 'brief', by: -2 }] });
+  assert.equal([results, await expiry()], [[{ type: 'increment', value: 1 }], first]);
   assert.equal(await rest.post('increment', { key: 'brief', ttlMs: 0 }), { value: 2 });
-  const entry = await rest.json('kv/brief', { headers: { accept: 'application/json' } });
-  assert.is(entry.expiresAtMs, undefined);
+  assert.is(await expiry(), undefined);
 });
 
 test('what is no number, no key or no such field is rejected', async () => {

@@ -159,7 +159,7 @@ test('the other JSON bodies refuse every word that they do not know', async () =
   const bodies: Readonly<Record<string, object>> = {
     'POST /v1/txn': { compare: [], then: [], else: [] },
     'POST /v1/batch': { operations: [] },
-    'POST /v1/increment': { key: 'n', by: 1, ttlMs: 0 },
+    'POST /v1/increment': { key: 'n', by: 1, ttlMs: 0, keepTtl: true },
     'POST /v1/members': addresses,
     'PUT /v1/members/{id}': addresses,
   };

@@ -20,7 +20,7 @@ export default async function crossReader(reader: Reader): Promise<number> {
     [reader, 'getEntry', ['a'], ''],
     [reader, 'snapshot', [], ''],
     [reader, 'at', [2], ''],
-    [reader, 'put', ['a', 'v'], 'lease signal timeoutMs ttlMs'],
+    [reader, 'put', ['a', 'v'], 'keepTtl lease signal timeoutMs ttlMs'],
     [reader, 'putSync', ['a', 'v'], 'timeoutMs ttlMs'],
     [reader, 'deleteSync', ['a'], 'timeoutMs'],
     [reader, 'scan', []],
@@ -52,6 +52,7 @@ export default async function crossReader(reader: Reader): Promise<number> {
   assert.equal(['a', 'none'].map(snapshot.get).map(Boolean), [true, false]);
   await rejects(reader.store.get('a', { atTimeMs: 1 }), 'UNSUPPORTED');
   reader.putSync('brief', 'v', { ttlMs: 60_000 });
+  await reader.put('brief', 'w', { keepTtl: true });
   assert.ok(reader.getEntry('brief')?.expiresAtMs);
   return calls.length;
 }

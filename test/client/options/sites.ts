@@ -26,7 +26,14 @@ export const SAMPLES: Readonly<Record<string, unknown>> = {
   ...{ level: 'eventual', revision: 4, atTimeMs: 1, fromRevision: 2, prevKv: true, compactRevision: 5 },
   ...{ value: 'other', ttlMs: 90_000, lease: LEASE, by: 5, id: 9n, keys: true, physical: true },
   ...{ maxBytes: 1_000, maxKeys: 1_000, maxRequestsPerSecond: 1_000, member: 5, byNode: true },
-  ...{ withTotal: true, counted: true, permission: 'write', type: 'other', signal: AbortSignal.abort() },
+  ...{
+    keepTtl: true,
+    withTotal: true,
+    counted: true,
+    permission: 'write',
+    type: 'other',
+    signal: AbortSignal.abort(),
+  },
 };
 
 const site = (
@@ -57,6 +64,9 @@ const TOTALS = {
   withTotal: pair({ limit: 1 }, { withTotal: true }),
   counted: pair({ limit: 1 }, { counted: true }),
 };
+/** An existing key without an expiry gets none. */
+const keeping = (base: object) => ({ keepTtl: pair({ ...base, ttlMs: 90_000 }, { keepTtl: true }) });
+const INCREMENT = { type: 'increment', key: 'a' };
 const BOUNDED = { base: { end: 'zz' } };
 
 function operation(method: 'txn' | 'batch', base: { type: string }, pairs: Site['pairs'] = {}): Site {
@@ -104,14 +114,16 @@ export const BODY_SITES: readonly Site[] = [
   operation('txn', PUT, {
     ignoreValue: pair(PUT, { value: undefined, ignoreValue: true }),
     ignoreLease: pair(PUT, { ignoreLease: true }),
+    ...keeping(PUT),
   }),
+  operation('txn', INCREMENT, keeping(INCREMENT)),
   operation('txn', typed('delete', { key: 'a' })),
   operation('txn', typed('deleteRange', BOUNDED.base)),
   operation('txn', typed('get', { key: 'z' })),
   operation('txn', typed('range', {}), withType('range', TOTALS)),
   operation('txn', typed('touch', { key: 'a', ttlMs: 0 })),
   operation('txn', typed('txn', TXN.base), withType('txn', TXN.pairs)),
-  operation('batch', PUT),
+  operation('batch', PUT, keeping(PUT)),
   operation('batch', typed('delete', { key: 'a' })),
 ];
 
@@ -165,11 +177,11 @@ const KEYS = { start: '', end: 'zz' };
 export const SITES: readonly Site[] = [
   site('Store.get', (store, ...rest) => store.get('p/1', ...rest)),
   site('Store.getEntry', (store, ...rest) => store.getEntry('p/1', ...rest)),
-  site('Store.put', (store, ...rest) => store.put('a', 'w', ...rest)),
+  site('Store.put', (store, ...rest) => store.put('a', 'w', ...rest), { pairs: keeping({}) }),
   site('Store.delete', (store, ...rest) => store.delete('a', ...rest)),
   site('Store.deleteRange', (store, ...rest) => store.deleteRange(...rest), BOUNDED),
   site('Store.touch', (store, ...rest) => store.touch('a', ...rest), { base: { ttlMs: 0 } }),
-  site('Store.increment', (store, ...rest) => store.increment('a', ...rest)),
+  site('Store.increment', (store, ...rest) => store.increment('a', ...rest), { pairs: keeping({}) }),
   site('Store.batch', (store, ...rest) => store.batch([PUT], ...rest)),
   site('Store.txn', (store, ...rest) => store.txn({ then: [PUT] }, ...rest)),
   site('Store.scan', (store, ...rest) => itemsOf(store.scan(...rest)), { inert: ['sortTarget'] }),

@@ -174,6 +174,7 @@ function responseOf(result: OperationResult): ResponseOp {
         },
       });
     case 'touch':
-      throw new TypeError('etcd has no touch');
+    case 'increment':
+      throw new TypeError(`etcd has no ${result.type}`);
   }
 }

@@ -2,7 +2,7 @@
 import * as z from 'zod';
 import type { CounterStore } from '../../../client/increment.ts';
 import { storedKeyOf } from '../../../client/requests/key_range.ts';
-import { BYTES, entryOf } from '../../../client/requests/operations.ts';
+import { BYTES, entryOf, incrementOperation } from '../../../client/requests/operations.ts';
 import { txnBody, txnResponse } from '../../../client/requests/txn_form.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
@@ -20,7 +20,8 @@ const Increment = component(
     by: z.int().default(1),
     ttlMs: count
       .optional()
-      .describe('The key expires after this time; 0: never. Needed where it expires already.'),
+      .describe('The key expires after this time; 0: never. By default it keeps its expiry.'),
+    keepTtl: z.boolean().optional().describe('Applies ttlMs only to a new key.'),
   }),
 );
 
@@ -32,12 +33,19 @@ export const INCREMENT_ROUTE: Route = jsonRoute({
   body: Increment,
   answer: component('Sum', z.object({ value: z.int().describe('After the addition.') })),
   async handle({ door, request, options, body }) {
-    const { key, keyEncoding, by, ttlMs } = body;
-    const bytes = keyEncoding === undefined ? Buffer.from(key) : decodeBase64('key', key);
-    // One transaction has one user, address, id and trace, so only requests that agree in them may share it.
-    const { identity, caller, request: context } = options;
-    const group = JSON.stringify([identity, caller, request.header(REQUEST_ID), context?.trace]);
-    return { value: await door.counters.add(counterStoreOf(door, options), bytes, by, ttlMs, group) };
+    const { service, counters, limits } = door;
+    const key = body.keyEncoding === undefined ? Buffer.from(body.key) : decodeBase64('key', body.key);
+    const operation = incrementOperation(key, body, limits);
+    const command = { type: 'write', id: NO_WRITE_ID, operation } as const;
+    const compareAndSet = (): Promise<number> => {
+      // One transaction has one user, address, id and trace, so only requests that agree may share it.
+      const { identity, caller, request: context } = options;
+      const group = JSON.stringify([identity, caller, request.header(REQUEST_ID), context?.trace]);
+      return counters.compareAndSet(counterStoreOf(door, options), operation, group);
+    };
+    const writeOnce = async (): Promise<number> =>
+      (await write(service, command, 'increment', options)).value;
+    return { value: await counters.increment(operation, writeOnce, compareAndSet) };
   },
 });
 

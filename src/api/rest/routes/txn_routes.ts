@@ -45,9 +45,14 @@ const SELECTION = {
   ...{ lt: text, ltEncoding: encoding, lte: text, lteEncoding: encoding },
 };
 
+const EXPIRY = {
+  ttlMs: ttlMs.optional(),
+  keepTtl: flag.describe('An existing key keeps its expiry; ttlMs applies only to a new one.'),
+};
 const PLAIN_PUT = {
   ...{ type: z.literal('put'), ...KEY },
-  ...{ value: text, valueEncoding: encoding, ttlMs: ttlMs.optional(), lease: leaseId.optional() },
+  ...{ value: text, valueEncoding: encoding, lease: leaseId.optional() },
+  ...EXPIRY,
 };
 const PLAIN_DELETE = { type: z.literal('delete'), ...KEY };
 const nested = z.array(z.lazy(() => Operation));
@@ -101,9 +106,10 @@ const Operation: z.ZodType<TxnOperation> = component(
           ...{ minCreateRevision: number, maxCreateRevision: number },
         }),
         z.looseObject({ type: z.literal('touch'), ...KEY, ttlMs }),
+        z.looseObject({ type: z.literal('increment'), ...KEY, by: z.int().optional(), ...EXPIRY }),
         z.looseObject({ type: z.literal('txn'), ...TXN }),
       ],
-      { error: 'put, delete, deleteRange, get, range, touch, txn' },
+      { error: 'put, delete, deleteRange, get, range, touch, increment, txn' },
     )
     .transform((input) => decodeBase64Fields(input) as TxnOperation),
 );
@@ -155,9 +161,11 @@ const DeleteResult = z.object({
   previous: z.array(Entry).optional(),
 });
 const TouchResult = z.object({ type: z.literal('touch'), found: z.boolean() });
+const IncrementResult = z.object({ type: z.literal('increment'), value: z.int() });
 const RangeResult = z.object({ type: z.literal('range'), entries: z.array(Entry), more: z.boolean(), count });
 type ResultJson =
   | z.input<typeof PutResult | typeof DeleteResult | typeof TouchResult | typeof RangeResult>
+  | z.input<typeof IncrementResult>
   | { type: 'txn'; succeeded: boolean; results: ResultJson[] };
 
 const Result: z.ZodType<ResultJson, ResultJson> = component(
@@ -166,6 +174,7 @@ const Result: z.ZodType<ResultJson, ResultJson> = component(
     PutResult,
     DeleteResult,
     TouchResult,
+    IncrementResult,
     RangeResult,
     z.object({
       type: z.literal('txn'),
@@ -234,6 +243,8 @@ function resultJson(result: OperationResult): ResultJson {
     }
     case 'touch':
       return { type: 'touch', found: result.found };
+    case 'increment':
+      return { type: 'increment', value: result.value };
     case 'range': {
       const { records, more, count } = result;
       return { type: 'range', entries: records.map((record) => entryJson(record)), more, count };

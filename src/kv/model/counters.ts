@@ -1,0 +1,56 @@
+/**
+ * Counters: integers stored as decimal text, so that every client can read and set them as plain values.
+ *
+ * Invariant: a counter whose TTL has run out counts as missing, even before the leader has deleted it.
+ * Otherwise an increment would go to a window that has ended, and vanish with it.
+ */
+import { liveRecord, type StoredRecord } from '../../foundation/record.ts';
+import type { IncrementOp, Refusal } from './command.ts';
+import { userKey } from './keyspace.ts';
+
+/** A longer value is no counter, and is not decoded. */
+const MAX_COUNTER_BYTES = 1024;
+/** Sessions cache refusals, so their messages must stay short. */
+const MAX_SHOWN_BYTES = 64;
+const MAX_SHOWN_VALUE_BYTES = 40;
+
+/** Returns the record if it is live and not due to expire at `timeMs`. */
+export function unexpiredRecord(record: StoredRecord | undefined, timeMs: number): StoredRecord | undefined {
+  const live = liveRecord(record);
+  return live === undefined || (live.expiresAtMs !== 0 && live.expiresAtMs <= timeMs) ? undefined : live;
+}
+
+/** Returns the counter's value after an increment. `value` is undefined for a missing key. */
+export function addToCounter(
+  value: Uint8Array | undefined,
+  { key, by }: Pick<IncrementOp, 'key' | 'by'>,
+): number | Refusal {
+  const count = value === undefined ? 0 : parseCounter(value);
+  if (count === undefined) {
+    const name = quoted(userKey(key), MAX_SHOWN_BYTES);
+    const shown = quoted(value!, MAX_SHOWN_VALUE_BYTES);
+    return { code: 'INVALID_ARGUMENT', message: `the value of ${name} is no whole number: ${shown}` };
+  }
+  // Adding 0 turns -0 into 0.
+  const sum = count + by + 0;
+  if (Number.isSafeInteger(sum)) return sum;
+  return { code: 'INVALID_ARGUMENT', message: `${count} and ${by} are more than a number can hold exactly` };
+}
+
+export function counterBytes(count: number): Uint8Array {
+  return Buffer.from(String(count), 'latin1');
+}
+
+function parseCounter(value: Uint8Array): number | undefined {
+  if (value.length > MAX_COUNTER_BYTES) return undefined;
+  const text = textOf(value, value.length).trim();
+  return /^[+-]?\d+$/.test(text) && Number.isSafeInteger(Number(text)) ? Number(text) : undefined;
+}
+
+function quoted(bytes: Uint8Array, maxBytes: number): string {
+  return JSON.stringify(textOf(bytes, maxBytes));
+}
+
+function textOf(bytes: Uint8Array, maxBytes: number): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, Math.min(bytes.length, maxBytes)).toString();
+}

@@ -1,0 +1,99 @@
+/** Tests increments and `keepTtl` on whole nodes: one write each, in call order, only after an upgrade. */
+import * as assert from 'uvu/assert';
+import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { text } from '../bytes.ts';
+import { codeOf, failureOf } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { sleep } from '../waiting.ts';
+import { type ClusterLab, type LabNode, putWithRetry, withLab } from './cluster_lab.ts';
+
+useVirtualTime();
+
+const levelOf = async ({ node }: LabNode): Promise<number> => (await node.features.status()).level;
+
+/** Makes every node look as if release 0.1.0 had created it, and returns the leader. */
+async function upgraded(lab: ClusterLab): Promise<LabNode> {
+  // An empty directory would count as new.
+  await putWithRetry(lab, 'old', 'data');
+  for (const id of [...lab.nodes.keys()]) {
+    await lab.stopNode(id);
+    await lab.disks.get(id)!.remove(`node-${id}/release.json`);
+    await lab.startNode(id);
+  }
+  return lab.leader();
+}
+
+test('increments of one counter at three nodes take one command each', () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    await leader.store.increment('first use');
+    const { proposals } = leader.node.parts.replication;
+    const before = proposals.committed;
+    const stores = [...lab.nodes.values()].map(({ store }) => store);
+    const sums = await Promise.all(Array.from({ length: 60 }, (_, i) => stores[i % 3]!.increment('n')));
+    assert.equal(
+      sums.sort((a, b) => a - b),
+      Array.from({ length: 60 }, (_, i) => i + 1),
+    );
+    assert.is(proposals.committed - before, 60);
+  }));
+
+test('a fixed window ends with its first TTL, and the next one begins at 1', () =>
+  withLab(1, async (lab) => {
+    const { store } = await lab.leader();
+    const hit = () => store.increment('window', { ttlMs: 1_000, keepTtl: true });
+    assert.is(await hit(), 1);
+    const { expiresAtMs } = (await store.getEntry('window'))!;
+    await sleep(600);
+    assert.is(await hit(), 2);
+    await store.put('window', '7', { keepTtl: true });
+    assert.is(await store.increment('window'), 8);
+    assert.is((await store.getEntry('window'))!.expiresAtMs, expiresAtMs);
+    await sleep(450);
+    assert.is(await hit(), 1);
+    assert.ok((await store.getEntry('window'))!.expiresAtMs! > expiresAtMs! + 1_000);
+  }));
+
+for (const nodes of [1, 3])
+  test(`writes keep their order and their bytes while the first use raises the level of ${nodes} nodes`, () =>
+    withLab(nodes, async (lab) => {
+      const { store } = await lab.leader();
+      const value = Buffer.from('5');
+      const writes = [store.put('n', value, { keepTtl: true }), store.increment('n'), store.put('n', 'last')];
+      value.fill('9');
+      assert.is((await Promise.all(writes))[1], 6);
+      assert.is(text(await store.get('n')), 'last');
+    }));
+
+test('an upgraded cluster counts by compare-and-set, and refuses the rest until its upgrade is finished', () =>
+  withLab(3, async (lab) => {
+    const leader = await upgraded(lab);
+    const { store } = lab.follower(leader);
+    assert.equal(await Promise.all([store.increment('n'), store.increment('n', { ttlMs: 60_000 })]), [1, 2]);
+    assert.match((await failureOf(store.increment('n'))).message, 'the key expires');
+    const newCalls = [
+      () => store.increment('n', { ttlMs: 5, keepTtl: true }),
+      () => store.put('n', '1', { keepTtl: true }),
+      () => store.txn({ then: [], else: [{ type: 'txn', then: [{ type: 'increment', key: 'n' }] }] }),
+    ];
+    for (const call of newCalls) {
+      const { code, message } = await failureOf(call());
+      assert.equal([code, message.includes('kvorum upgrade status')], ['UNSUPPORTED', true]);
+    }
+    assert.is(await levelOf(leader), 0);
+    await leader.node.features.finish();
+    await store.get('n');
+    for (const call of newCalls) assert.is(await codeOf(call), 'fine');
+  }));
+
+test('an upgraded single node keeps its way back through increments, and gives it up for a new call', () =>
+  withLab(1, async (lab) => {
+    const node = await upgraded(lab);
+    assert.is(await node.store.increment('n'), 1);
+    assert.is(await levelOf(node), 0);
+    assert.is(await node.store.increment('n', { ttlMs: 5_000, keepTtl: true }), 2);
+    assert.is(await levelOf(node), SUPPORTED_LEVEL);
+  }));
+
+test.run();
