@@ -7,11 +7,16 @@ export const projectRoot = fileURLToPath(new URL('../../..', import.meta.url));
 
 /** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
 export const LONG_FILES: readonly string[] = [
-  // Installations, other runtimes and other people's systems.
+  // Installations, walk-throughs of the manual, other runtimes and other people's systems.
+  'api/grpc/etcdctl_members.slow.test.js',
+  'api/grpc/etcdctl_users.slow.test.js',
   'deploy/pods.slow.test.js',
+  'docs/disasters.slow.test.js',
   'docs/readme.slow.test.js',
+  'docs/security.slow.test.js',
   'drill/drill.slow.test.js',
   'foreign/all_clients.slow.test.js',
+  'monitoring/real_metrics.slow.test.js',
   'package/projects.slow.test.js',
   'package/runtimes.slow.test.js',
   'sim/node_versions.slow.test.js',
@@ -28,7 +33,10 @@ export const LONG_FILES: readonly string[] = [
   'threads/readers_stress.slow.test.js',
   // A minute of load, or hundreds of megabytes.
   'api/grpc/etcdctl_leader_death.slow.test.js',
+  'api/grpc/long_ranges.slow.test.js',
   'node/slow_disk.slow.test.js',
+  'releases/rolling.slow.test.js',
+  'server/memory_limit.slow.test.js',
 ];
 
 const FILES_PER_PROCESS = 30;

@@ -52,7 +52,8 @@ export function stopTestProcesses(): void {
  * process.
  */
 export function runInOneProcess(files: readonly TestFile[], options: ProcessOptions): Promise<TestFile[]> {
-  const flags = ['--expose-gc'];
+  // A young generation that starts large saves about a tenth of the processor time.
+  const flags = ['--expose-gc', '--min-semi-space-size=32', '--max-semi-space-size=32'];
   if (files.some(({ source }) => source.includes("'fast-check'"))) flags.push('--import', FIXED_SEED);
   // Use a separate process group, so that killing a stuck test also kills its children.
   const child = spawn(
