@@ -52,7 +52,7 @@ function peakMemoryBytes(tree: ColdTree, work: () => void): number {
   const { scanNow } = tree;
   tree.scanNow = (request) => {
     const page = scanNow(request);
-    if (tree.blockingReads % 32 === 0) most = Math.max(most, offHeapBytes());
+    if (tree.blockingReads % 12 === 0) most = Math.max(most, offHeapBytes());
     return page;
   };
   work();
@@ -81,7 +81,11 @@ test('what is held for an entry is bounded, though its ranges name the whole sto
   });
   assert.ok(peak - before < MAX_MEMORY_BYTES, `${peak - before} bytes were held`);
   engine.afterEntry(1_000, 1, () => STATE);
-  assert.ok(tree.maxBlockingPageBytes <= MIB + VALUE_BYTES, `a page of ${tree.maxBlockingPageBytes} bytes`);
+  // A page ends with the record that passes its limit and the look-ahead of 4 KiB.
+  assert.ok(
+    tree.maxBlockingPageBytes <= MIB + 4096 + VALUE_BYTES,
+    `a page of ${tree.maxBlockingPageBytes} bytes`,
+  );
 
   // Deleting keys, counting them and comparing their versions need no values.
   const lean = txn(
