@@ -116,7 +116,7 @@ export const BODY_SITES: readonly Site[] = [
     ignoreLease: pair(PUT, { ignoreLease: true }),
     ...keeping(PUT),
   }),
-  operation('txn', INCREMENT, keeping(INCREMENT)),
+  operation('txn', INCREMENT, { key: pair(INCREMENT, { key: 'z' }), ...keeping(INCREMENT) }),
   operation('txn', typed('delete', { key: 'a' })),
   operation('txn', typed('deleteRange', BOUNDED.base)),
   operation('txn', typed('get', { key: 'z' })),
