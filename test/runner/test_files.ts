@@ -11,6 +11,7 @@ export const LONG_FILES: readonly string[] = [
   'api/grpc/etcdctl_members.slow.test.js',
   'api/grpc/etcdctl_users.slow.test.js',
   'deploy/pods.slow.test.js',
+  'docs/commands.slow.test.js',
   'docs/disasters.slow.test.js',
   'docs/readme.slow.test.js',
   'docs/security.slow.test.js',
