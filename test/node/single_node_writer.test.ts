@@ -324,7 +324,12 @@ test('an entry whose reads must come from the disk is applied when they are ther
   });
   const apply = (index: number): CommandResult | undefined => {
     const command = encodePut('k', `v${index}`, 0, 0, 0, 0);
-    return applier.applySync(entryOf(index, command), decodeCommand(command));
+    return applier.applySync(entryOf(index, command), decodeCommand(command), {
+      index,
+      term: 1,
+      timeMs: 5,
+      limits: undefined,
+    });
   };
   assert.equal(apply(1), { type: 'put', revision: 2, previous: undefined });
   assert.equal(apply(2), { type: 'put', revision: 3, previous: undefined });

@@ -71,17 +71,12 @@ export class CommandSubmitter {
       checkClientCommand(command, this.#replica.config.limits, bytes.length);
       const needsLevel = usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
       if (needsLevel || this.#lastGated !== undefined) return this.#submitGated(submission, needsLevel);
-      return this.#submitChecked(submission);
+      return hasFingerprint(command)
+        ? this.#submitFingerprinted(submission, command)
+        : this.#authorize(submission);
     } catch (error) {
       return Promise.reject(error);
     }
-  }
-
-  #submitChecked(submission: Submission): MaybePromise<CommandResult> {
-    const command = submission.decoded;
-    return 'id' in command && command.id.fingerprint !== undefined
-      ? this.#submitFingerprinted(submission, command)
-      : this.#authorize(submission);
   }
 
   /** Waits for the feature level, and for earlier writes that do, which keeps the order of the calls. */
@@ -94,7 +89,10 @@ export class CommandSubmitter {
     return turn.then(([own]) => {
       if (this.#lastGated === turn) this.#lastGated = undefined;
       if (own.status === 'rejected') throw own.reason;
-      return this.#submitChecked(submission);
+      const { decoded } = submission;
+      return hasFingerprint(decoded)
+        ? this.#submitFingerprinted(submission, decoded)
+        : this.#authorize(submission);
     });
   }
 
@@ -175,13 +173,6 @@ export class CommandSubmitter {
     return this.#propose(asUser(submission, decoded, author));
   }
 
-  #propose(submission: Submission): MaybePromise<CommandResult> {
-    // Deletes queue behind waiting writes, too, which keeps the order of the calls.
-    const mustWait =
-      this.#awaitingSpaceBytes > 0 || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
-    return mustWait ? this.#proposeWithSpace(submission) : this.#proposeNow(submission);
-  }
-
   #isReclaiming(): boolean {
     const { raft } = this.#replica;
     const { space } = this.#options;
@@ -211,10 +202,14 @@ export class CommandSubmitter {
     } finally {
       this.#awaitingSpaceBytes -= copy.length;
     }
-    return this.#proposeNow({ bytes: copy, decoded: decodeCommand(copy), call, deadlineMs });
+    return this.#propose({ bytes: copy, decoded: decodeCommand(copy), call, deadlineMs }, true);
   }
 
-  #proposeNow(submission: Submission): MaybePromise<CommandResult> {
+  #propose(submission: Submission, hasWaitedForSpace = false): MaybePromise<CommandResult> {
+    // Deletes queue behind waiting writes, too, which keeps the order of the calls.
+    const needsSpace =
+      this.#awaitingSpaceBytes > 0 || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
+    if (needsSpace && !hasWaitedForSpace) return this.#proposeWithSpace(submission);
     const { raft, writer, engine, stateMachine, checkOpen } = this.#replica;
     const { forwarding } = this.#options;
     const { bytes, decoded, call, deadlineMs } = submission;
@@ -244,6 +239,10 @@ export class CommandSubmitter {
       return this.#replica.readyLoop.propose(copy, deadlineMs, call);
     });
   }
+}
+
+function hasFingerprint(command: Command): command is Extract<Command, { id: unknown }> {
+  return 'id' in command && command.id.fingerprint !== undefined;
 }
 
 /** Wraps a command in its author's name, so that the state machine can check the permissions again. */

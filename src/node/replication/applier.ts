@@ -141,17 +141,22 @@ export class Applier {
 
   /**
    * Applies a single-command entry within the call. `entry.data` and the buffers behind `command` only need
-   * to stay valid during the call.
+   * to stay valid during the call. `context` must be what `EntryReader` would read from the entry.
    *
    * Returns undefined if the command's reads need disk I/O. The entry is then copied and applied once they
    * are loaded, and its result goes to `Proposals`.
    * REQUIRES: `idle`, and the entry is the next in the log.
    */
-  applySync(entry: Entry, command: Command): CommandResult | undefined {
-    const proposed = [{ decoded: command }];
+  applySync(entry: Entry, command: Command, context: ApplyContext): CommandResult | undefined {
+    const { engine, stateMachine } = this.#options;
     try {
-      const loading = this.#load(entry, proposed);
-      if (loading === undefined) return this.#apply(entry, proposed)[0];
+      this.#checkIsNext(entry);
+      const loading = engine.synchronous ? undefined : this.#load(entry, [{ decoded: command }]);
+      if (loading === undefined) {
+        const result = stateMachine.apply(context, command);
+        this.#advanceTo(entry);
+        return result;
+      }
       const owned: Entry = { ...entry, data: new Uint8Array(entry.data) };
       this.#queue.push(owned);
       this.#backlogBytes += owned.data.length;
@@ -281,11 +286,11 @@ export class Applier {
     if (entry.kind === ENTRY_CONFIGURATION) listener.configurationApplied(this.#configuration, before);
   }
 
-  /** Applies one entry and returns the results of its commands. Every entry passes through here. */
+  /** Applies one entry and returns the results of its commands. */
   #apply(entry: Entry, proposed: Proposed): CommandResult[] {
-    const { engine, stateMachine } = this.#options;
+    const { stateMachine } = this.#options;
     const { index, term, kind, data } = entry;
-    if (index !== this.#index + 1) throw new Error(`entry ${index} follows applied index ${this.#index}`);
+    this.#checkIsNext(entry);
     const results = new Array<CommandResult>(proposed.length);
     if (kind === ENTRY_COMMAND) {
       const reader = new EntryReader(data);
@@ -298,11 +303,19 @@ export class Applier {
       }
     } else if (kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(data);
     else if (kind === ENTRY_NOOP) this.#options.storage.lineage.beginTerm(entry, this);
+    this.#advanceTo(entry);
+    return results;
+  }
+
+  #checkIsNext({ index }: Entry): void {
+    if (index !== this.#index + 1) throw new Error(`entry ${index} follows applied index ${this.#index}`);
+  }
+
+  #advanceTo({ index, term, data }: Entry): void {
     this.#index = index;
     this.#term = term;
     this.#appliedBytes += data.length;
-    engine.afterEntry(index, term, this.capture);
-    return results;
+    this.#options.engine.afterEntry(index, term, this.capture);
   }
 
   #shift(entry: Entry): void {

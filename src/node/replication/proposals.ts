@@ -20,7 +20,12 @@ import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { Entry, ProposeResult, RaftCore } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
 import { type Acknowledgement, stageTimes, type WriteStages } from '../../service/write_stages.ts';
-import { dependsOnLimits, EntryBuilder, encodeLimits } from '../../wire/commands/entry_codec.ts';
+import {
+  decodeLimits,
+  dependsOnLimits,
+  EntryBuilder,
+  encodeLimits,
+} from '../../wire/commands/entry_codec.ts';
 import type { Health } from '../health.ts';
 import { STOPPING } from '../stop_reason.ts';
 
@@ -84,10 +89,13 @@ export class Proposals {
   failed = 0;
   /** The limits attached to entries that this node proposes (entry_codec.ts). */
   readonly encodedLimits: Uint8Array;
+  /** What a replay reads from `encodedLimits`. */
+  readonly decodedLimits: StateMachineLimits;
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
     this.encodedLimits = encodeLimits(options.limits);
+    this.decodedLimits = decodeLimits(this.encodedLimits, 0, this.encodedLimits.length);
   }
 
   get pendingBytes(): number {

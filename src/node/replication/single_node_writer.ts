@@ -76,15 +76,22 @@ export class SingleNodeWriter {
     decoded: Command,
   ): MaybePromise<CommandResult> | undefined {
     const { raft, log, applier, proposals, readyLoop, waiters, storeClock, health } = this.#options;
-    const limits = dependsOnLimits(bytes) ? proposals.encodedLimits : undefined;
-    const data = this.#entry.encode(bytes, storeClock.nowMs(), limits);
+    const hasLimits = dependsOnLimits(bytes);
+    const timeMs = storeClock.nowMs();
+    const data = this.#entry.encode(bytes, timeMs, hasLimits ? proposals.encodedLimits : undefined);
     const entry = data && raft.appendSingleNode(data);
     if (entry === undefined) return undefined;
     this.#isWriting = true;
     try {
       if (!log.tryAppendSync(entry)) return undefined;
       raft.commitSingleNode(entry);
-      const result = applier.applySync(entry, decoded);
+      const limits = hasLimits ? proposals.decodedLimits : undefined;
+      const result = applier.applySync(entry, decoded, {
+        index: entry.index,
+        term: entry.term,
+        timeMs,
+        limits,
+      });
       if (result === undefined) return proposals.resultOf(entry, deadlineMs ?? this.#options.deadline(call));
       waiters.check();
       return readyLoop.endTurn(result, entry.data.length);

@@ -130,7 +130,7 @@ function putCommand(bytes: Uint8Array, at: number, command: Uint8Array): number 
 
 function putHeader(bytes: Uint8Array, timeMs: number, count: number): void {
   bytes[0] = ENTRY_VERSION;
-  putU32(bytes, 1, timeMs % TWO_32);
+  putU32(bytes, 1, timeMs >>> 0);
   putU32(bytes, 5, Math.floor(timeMs / TWO_32));
   putU32(bytes, COUNT_AT, count);
 }
