@@ -134,8 +134,16 @@ export function last(): u32 {
 }
 
 /** See collectKeys in memtable.ts. */
-export function collect(node: u32, stop: u32, revision: f64, reverse: u32, tombstones: u32, limit: u32): u32 {
-  return collectKeys(node, stop, revision, reverse != 0, tombstones != 0, limit);
+export function collect(
+  node: u32,
+  stopLength: i32,
+  revision: f64,
+  reverse: u32,
+  tombstones: u32,
+  limit: u32,
+): u32 {
+  clearCachedLookup();
+  return collectKeys(node, stopLength, revision, reverse != 0, tombstones != 0, limit);
 }
 
 /** See collectVersions in memtable.ts. */

@@ -43,7 +43,7 @@ import {
   stage,
   TOP,
 } from './arena';
-import { equalBytes } from './compare';
+import { compareBytes, equalBytes } from './compare';
 import { fragmentOf } from './hash';
 import { addToIndex, findNode, growIndexIfFull, resetIndex, tableBytes } from './hash_index';
 import {
@@ -254,25 +254,31 @@ function step(node: u32, reverse: bool): u32 {
 }
 
 /**
- * Fills the batch with each key's version at `revision`, from `node` up to `stop` (exclusive; 0 means the
- * end). Sets the cursor to the resume position. Returns the count, at most `limit`.
+ * Fills the batch with each key's version at `revision`, from `node` up to the staged key of `stopLength`
+ * bytes: exclusive, or inclusive in reverse. A negative length means no bound. Sets the cursor to the resume
+ * position. Returns the count, at most `limit`.
  */
 export function collectKeys(
   node: u32,
-  stop: u32,
+  stopLength: i32,
   revision: f64,
   reverse: bool,
   tombstones: bool,
   limit: u32,
 ): u32 {
   let count: u32 = 0;
-  while (node != stop && node != 0 && count < limit) {
+  while (node != 0 && count < limit) {
+    const order = stopLength < 0 ? 0 : compareBytes(nodeKey(node), nodeKeyLength(node), stage(), stopLength);
+    if (stopLength >= 0 && (reverse ? order < 0 : order >= 0)) {
+      node = 0;
+      break;
+    }
     const version = versionAt(nodeVersions(node), revision);
     if (version != 0 && (tombstones || (load<u32>(version, 36) & TOMBSTONE) == 0))
       emit(count++, node, version);
     node = step(node, reverse);
   }
-  setCursor(node == stop ? 0 : node, 0);
+  setCursor(node, 0);
   return count;
 }
 

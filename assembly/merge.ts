@@ -12,6 +12,7 @@
 //           +36 u32 last          descriptor of the block's last record in merge direction
 //           +40 u32 flags         LAST_WINDOW: no more blocks follow. SEEKING: seek point not reached
 //           +44 u32 rank          a lower rank is newer and wins between equal records
+//           +48                   for table_range.ts, which supplies windows from the block cache
 //   block   +0 u32 payload  +4 u32 payloadLength (as stored)  +8 u32 rawLength  +12 u32 compression
 //
 // JavaScript loads checksum-verified blocks into the windows and repeatedly calls a consumer (mergeInto,
@@ -32,8 +33,8 @@ import { lz4Decompress } from './lz4';
 
 export const INPUT_BYTES: u32 = 64;
 export const BLOCK_BYTES: u32 = 16;
-const LAST_WINDOW: u32 = 1;
-const SEEKING: u32 = 2;
+export const LAST_WINDOW: u32 = 1;
+export const SEEKING: u32 = 2;
 
 /**
  * Status codes of the consumers. NEED_WINDOW, DAMAGED and DISORDERED also carry the input's rank: code | rank
@@ -56,24 +57,24 @@ export const CUT: u32 = 7;
 /** Compaction: the call has spent its byte budget. */
 export const PAUSE: u32 = 8;
 
-let inputs: u32 = 0;
-let inputCount: u32 = 0;
+export let inputs: u32 = 0;
+export let inputCount: u32 = 0;
 let order: u32 = 0;
 let orderCount: u32 = 0;
 /** Number of inputs whose first block has been loaded. */
 let startedInputs: u32 = 0;
 /** The input that has exhausted its block, or 0 if none. */
 let exhaustedInput: u32 = 0;
-let reverse: bool = false;
+export let reverse: bool = false;
 /**
  * Bounds of the merge. SEEKING inputs start at the seek key. The stop key is exclusive, or inclusive in
  * reverse. Address 0 means no bound.
  */
-let seekKey: u32 = 0;
-let seekLength: u32 = 0;
+export let seekKey: u32 = 0;
+export let seekLength: u32 = 0;
 let seekRevision: f64 = 0;
-let stopKey: u32 = 0;
-let stopLength: u32 = 0;
+export let stopKey: u32 = 0;
+export let stopLength: u32 = 0;
 
 /** Buffer for the last key the consumer saw: MAX_ENTRY_KEY bytes plus slack. Valid only if `hasLast`. */
 let lastKey: u32 = 0;

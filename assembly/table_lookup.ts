@@ -42,8 +42,8 @@ const DAMAGED: u32 = 3;
 
 const KEY: u32 = 4096;
 const KEY_BUFFER: u32 = 73728;
-const TABLE_SLOT_BYTES: u32 = 16;
-const ENTRY_BYTES: u32 = 40;
+export const TABLE_SLOT_BYTES: u32 = 16;
+export const ENTRY_BYTES: u32 = 40;
 const TRAILER_BYTES: u32 = 5;
 const MIN_PAYLOAD: u32 = 16;
 const MAX_PAYLOAD: u32 = MAX_ENTRY_HEADER + MAX_ENTRY_KEY + MAX_ENTRY_VALUE + 64;
@@ -64,7 +64,7 @@ function prefixOf(key: u32, length: u32, skip: u32): u64 {
  * Returns the first index entry whose separator is at or after the key, or 0 if there is none.
  * REQUIRES: the key is within the table's bounds.
  */
-function findEntry(table: u32, key: u32, keyLength: u32): u32 {
+export function findEntry(table: u32, key: u32, keyLength: u32): u32 {
   const count = load<u32>(table, 28);
   const prefixes = load<u32>(table, 36);
   const prefix = prefixOf(key, keyLength, load<u32>(table, 40));
@@ -123,6 +123,16 @@ function skipNewer(table: u32, entry: u32, end: u32, key: u32, keyLength: u32, r
   return entry;
 }
 
+/** Returns the payload of an entry's block and counts the hit, or returns 0 if it is not cached. */
+export function cachedFrame(scratch: u32, entry: u32): u32 {
+  const frame = atomic.load<u32>(entry, 32);
+  if (frame == 0) return 0;
+  store<f64>(scratch, load<f64>(scratch, 104) + 1, 104);
+  const recency = atomic.load<u32>(entry, 36);
+  if (recency < MAX_RECENCY) atomic.store<u32>(entry, recency + 1, 36);
+  return frame;
+}
+
 /**
  * Searches the block of `entry`, then the following blocks while the key's versions continue. `frame` is the
  * first block's payload, or 0 to take it from the cache.
@@ -133,16 +143,11 @@ function searchFrom(scratch: u32, table: u32, entry: u32, frame: u32): u32 {
   const revision = load<f64>(scratch, 88);
   const end = load<u32>(table, 24) + load<u32>(table, 28) * ENTRY_BYTES;
   while (true) {
+    if (frame == 0) frame = cachedFrame(scratch, entry);
     if (frame == 0) {
-      frame = atomic.load<u32>(entry, 32);
-      if (frame == 0) {
-        store<u32>(scratch, table, 76);
-        store<u32>(scratch, entry, 80);
-        return NEED_BLOCK;
-      }
-      store<f64>(scratch, load<f64>(scratch, 104) + 1, 104);
-      const recency = atomic.load<u32>(entry, 36);
-      if (recency < MAX_RECENCY) atomic.store<u32>(entry, recency + 1, 36);
+      store<u32>(scratch, table, 76);
+      store<u32>(scratch, entry, 80);
+      return NEED_BLOCK;
     }
     const status = seekInBlock(
       frame,

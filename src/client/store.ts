@@ -214,8 +214,9 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   async txn(request: TxnRequest<In>, input = NO_OPTIONS, extra?: unknown): Promise<TxnResponse<Out, K>> {
     const { core, form } = this;
     const options = this.checked(OPTIONS.txn, input, extra);
-    const body = txnBody(request, form, core.limits);
-    const result = core.accept('txn', await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options));
+    const { compares, success, failure } = txnBody(request, form, core.limits);
+    const written = core.write({ type: 'txn', id: NO_WRITE_ID, compares, success, failure }, options);
+    const result = core.accept('txn', written instanceof Promise ? await written : written);
     return txnResponse(request, result, form);
   }
 

@@ -39,13 +39,17 @@ async function* scanPages(
   options: ScanOptions,
 ): AsyncGenerator<readonly StoredRecord[], void, undefined> {
   core.checkOpen();
-  const read = readOptionsOf(options, core.seenRevision);
+  const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, core.seenRevision);
   if (plan.range === undefined) return;
   let remaining = plan.limit;
   const pageLimit = (): number => Math.min(plan.recordsToRead(remaining), PAGE_RECORDS);
   let request: ScanPageRequest = {
-    ...plan.range,
-    ...read,
+    start: plan.range.start,
+    end: plan.range.end,
+    level,
+    minRevision,
+    revision,
+    atTimeMs,
     reverse: plan.reverse,
     keysOnly: plan.keysOnly,
     limit: pageLimit(),

@@ -132,9 +132,13 @@ export function copyWithoutValue(record: StoredRecord): StoredRecord {
 
 /** Copies a record, using a `value` that the caller has already copied. */
 export function copyWithValue(record: StoredRecord, value: Uint8Array): StoredRecord {
+  // Avoid `slice()`: on a Buffer it returns a view, not a copy.
+  return withBytes(record, new Uint8Array(record.key), value);
+}
+
+export function withBytes(record: StoredRecord, key: Uint8Array, value: Uint8Array): StoredRecord {
   return {
-    // Avoid `slice()`: on a Buffer it returns a view, not a copy.
-    key: new Uint8Array(record.key),
+    key,
     value,
     modRevision: record.modRevision,
     createRevision: record.createRevision,

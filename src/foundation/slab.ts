@@ -5,6 +5,7 @@
  * stays referenced keeps its whole block alive.
  */
 import { copyBytes } from './byte_views.ts';
+import { isBorrowed, type StoredRecord, withBytes } from './record.ts';
 
 /** The block size for values that callers may retain for a long time. */
 export const VALUE_SLAB_BYTES = 32 * 1024;
@@ -37,6 +38,12 @@ export class Slab {
     const copy = this.allocate(bytes.length);
     copyBytes(bytes, copy, 0);
     return copy;
+  }
+
+  /** Returns a scanned record, or a copy if it is borrowed. Its key and value come from the same source. */
+  own(record: StoredRecord): StoredRecord {
+    if (!isBorrowed(record.key)) return record;
+    return withBytes(record, this.copy(record.key), this.copyShared(record.value));
   }
 
   copy(bytes: Uint8Array): Uint8Array {

@@ -10,6 +10,7 @@ import { EventHistory } from './history/events/event_history.ts';
 import type { OperationRecord, Violation } from './history/events/observations.ts';
 import { checkCompactions } from './history/guarantees/compaction_check.ts';
 import { checkContention } from './history/guarantees/contention_check.ts';
+import { checkCounters } from './history/guarantees/counter_check.ts';
 import {
   checkStoreTime,
   checkTtlPeriods,
@@ -87,6 +88,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
       ? []
       : checkContention(operations, watchers, history, contention, clocks.clocks.alwaysAccurate).violations),
     ...(maintenance === undefined ? [] : checkMaintenance(operations, maintenance)),
+    ...checkCounters(recorder.increments),
     ...checkLinearizability(recorder, options.maxSteps),
   ];
 }

@@ -314,7 +314,12 @@ const PLAIN_RUN_CHANCE = 0.25;
 const BROKER_RUN_CHANCE = 0.15;
 
 /** Overrides the default probability that a non-plain run exercises a feature. */
-const PART_CHANCES: { readonly [part in LoadPart]?: number } = { rights: 0.35, locks: 0.35, quotas: 0.35 };
+const PART_CHANCES: { readonly [part in LoadPart]?: number } = {
+  rights: 0.35,
+  locks: 0.35,
+  quotas: 0.35,
+  counters: 0.35,
+};
 
 /** Usually picks one of the common values, otherwise a rare one. */
 function pickWeighted<T>(random: SeededRandom, common: readonly T[], rare: readonly T[]): T {

@@ -73,6 +73,16 @@ interface LookupExports {
   mayHold(scratch: number, version: number, keyLength: number): number;
   seekIndex(scratch: number, table: number, keyLength: number): number;
   prepareIndex(table: number, keysLength: number, dataEnd: number): number;
+  beginCached(): void;
+  collectCached(
+    scratch: number,
+    revision: number,
+    tombstones: number,
+    keysOnly: number,
+    limit: number,
+    maxBytes: number,
+  ): number;
+  supplyBlock(payload: number): void;
 }
 
 const LOOKUP_NAMES: readonly (keyof LookupExports)[] = [
@@ -81,6 +91,9 @@ const LOOKUP_NAMES: readonly (keyof LookupExports)[] = [
   'mayHold',
   'seekIndex',
   'prepareIndex',
+  'beginCached',
+  'collectCached',
+  'supplyBlock',
 ];
 
 /** Exports for merging table blocks, documented in assembly/merge.ts. */
@@ -174,7 +187,7 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
   last(): number;
   collect(
     node: number,
-    stop: number,
+    stopLength: number,
     revision: number,
     reverse: number,
     tombstones: number,

@@ -61,7 +61,11 @@ export const LAYERS: readonly Layer[] = [
   { name: 'pending map', paths: ['src/foundation/pending_map.ts'], mayImport: [], pure: true },
   { name: 'turn share', paths: ['src/foundation/turn_share.ts'], mayImport: ['src/foundation/ports.ts'] },
   { name: 'token bucket', paths: ['src/foundation/token_bucket.ts'], mayImport: [], pure: true },
-  { name: 'slab', paths: ['src/foundation/slab.ts'], mayImport: ['src/foundation/byte_views.ts'] },
+  {
+    name: 'slab',
+    paths: ['src/foundation/slab.ts'],
+    mayImport: ['src/foundation/byte_views.ts', 'src/foundation/record.ts'],
+  },
   { name: 'is object', paths: ['src/foundation/is_object.ts'], mayImport: [], pure: true },
   { name: 'byte views', paths: ['src/foundation/byte_views.ts'], mayImport: [], pure: true },
   { name: 'errors', paths: ['src/foundation/errors.ts'], mayImport: [], pure: true },

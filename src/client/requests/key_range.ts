@@ -7,7 +7,7 @@
  * - An empty range is `undefined`.
  */
 import { KvError } from '../../foundation/errors.ts';
-import { keyAfter } from '../../foundation/record.ts';
+import { compareKeys, keyAfter } from '../../foundation/record.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
 import type { Key, KeyBounds, KeySelection } from '../types/store_types.ts';
 
@@ -72,12 +72,30 @@ function keyTooLarge(sizeBytes: number, limitBytes: number): KvError {
   });
 }
 
+/** Up to this length, a loop is faster than the native encoder. */
+const MAX_LOOP_UNITS = 40;
+
+/** Writes a text behind the key-space byte. Returns false if it is not ASCII. */
+function writeAscii(text: string, target: Uint8Array): boolean {
+  for (let at = 0; at < text.length; at++) {
+    const unit = text.charCodeAt(at);
+    if (unit > 0x7f) return false;
+    target[at + 1] = unit;
+  }
+  return true;
+}
+
 function withSpaceByte(key: Key): Uint8Array {
   if (typeof key !== 'string') {
     const stored = new Uint8Array(key.length + 1);
     stored[0] = SPACE_USER;
     stored.set(key, 1);
     return stored;
+  }
+  if (key.length <= MAX_LOOP_UNITS) {
+    const ascii = Buffer.allocUnsafe(key.length + 1);
+    ascii[0] = SPACE_USER;
+    if (writeAscii(key, ascii)) return ascii;
   }
   const stored = Buffer.allocUnsafe(Buffer.byteLength(key) + 1);
   stored[0] = SPACE_USER;
@@ -93,10 +111,14 @@ export function hasSelection(selection: KeySelection): boolean {
   return selection.key !== undefined || BOUNDS.some((name) => selection[name] !== undefined);
 }
 
-const boundAt = (bound: Key | undefined): Uint8Array | undefined =>
-  bound === undefined ? undefined : withSpaceByte(bound);
-const boundAfter = (bound: Key | undefined): Uint8Array | undefined =>
-  bound === undefined ? undefined : keyAfter(withSpaceByte(bound));
+/** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
+function boundAt(bound: Key, maxKeyBytes: number): Uint8Array {
+  checkBound(bound, maxKeyBytes);
+  return withSpaceByte(bound);
+}
+
+const later = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) > 0 ? a : b);
+const earlier = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? a : b);
 
 /**
  * Intersects all bounds into one range of stored keys. Returns undefined if the range is empty.
@@ -105,20 +127,18 @@ const boundAfter = (bound: Key | undefined): Uint8Array | undefined =>
 export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | undefined {
   let start = USER_SPACE_START;
   let end = USER_SPACE_END;
-  for (const name of BOUNDS) {
-    const bound = bounds[name];
-    if (bound !== undefined) checkBound(bound, maxKeyBytes);
-  }
   if (bounds.prefix !== undefined) {
-    start = withSpaceByte(bounds.prefix);
+    start = boundAt(bounds.prefix, maxKeyBytes);
     // The key-space byte is never 0xff, so an all-0xff prefix ends at the end of the user space.
     end = prefixEnd(start) ?? USER_SPACE_END;
   }
-  for (const first of [boundAt(bounds.start), boundAt(bounds.gte), boundAfter(bounds.gt)])
-    if (first !== undefined && Buffer.compare(first, start) > 0) start = first;
-  for (const last of [boundAt(bounds.end), boundAt(bounds.lt), boundAfter(bounds.lte)])
-    if (last !== undefined && Buffer.compare(last, end) < 0) end = last;
-  return Buffer.compare(start, end) < 0 ? { start, end } : undefined;
+  if (bounds.start !== undefined) start = later(boundAt(bounds.start, maxKeyBytes), start);
+  if (bounds.end !== undefined) end = earlier(boundAt(bounds.end, maxKeyBytes), end);
+  if (bounds.gte !== undefined) start = later(boundAt(bounds.gte, maxKeyBytes), start);
+  if (bounds.gt !== undefined) start = later(keyAfter(boundAt(bounds.gt, maxKeyBytes)), start);
+  if (bounds.lt !== undefined) end = earlier(boundAt(bounds.lt, maxKeyBytes), end);
+  if (bounds.lte !== undefined) end = earlier(keyAfter(boundAt(bounds.lte, maxKeyBytes)), end);
+  return compareKeys(start, end) < 0 ? { start, end } : undefined;
 }
 
 /**
@@ -169,8 +189,9 @@ export class KeyBuffer {
     let { length } = key;
     if (length > MAX_KEY_UNITS) return storedKeyOf(key, maxKeyBytes);
     const bytes = this.#bytes;
-    if (typeof key === 'string') length = bytes.utf8Write(key, 1, bytes.length - 1);
-    else bytes.set(key, 1);
+    if (typeof key !== 'string') bytes.set(key, 1);
+    else if (length > MAX_LOOP_UNITS || !writeAscii(key, bytes))
+      length = bytes.utf8Write(key, 1, bytes.length - 1);
     this.#viewsByLength[length] ??= new Uint8Array(bytes.buffer, bytes.byteOffset, length + 1);
     return this.#viewsByLength[length]!;
   }
@@ -183,6 +204,8 @@ export interface KeyForm {
 
 /** The character that decoders substitute for invalid UTF-8. */
 const REPLACEMENT = '\ufffd';
+/** Decodes part of any byte array. The two views that `toString` needs would cost more than the decoding. */
+const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
 
 /**
  * Returns whether keys should be decoded to strings.
@@ -196,10 +219,10 @@ export function wantsTextKeys({ keys }: KeyForm): boolean {
 
 /** @throws KvError UNSUPPORTED if the key is not valid UTF-8, because decoding would yield a different key */
 export function textKey(stored: Uint8Array): string {
-  const key = userKey(stored);
-  const bytes = Buffer.from(key.buffer, key.byteOffset, key.length);
-  const text = bytes.toString('utf8');
-  if (!text.includes(REPLACEMENT) || bytes.equals(Buffer.from(text))) return text;
+  const text = utf8Slice.call(stored, 1, stored.length);
+  if (!text.includes(REPLACEMENT)) return text;
+  const bytes = Buffer.from(userKey(stored));
+  if (bytes.equals(Buffer.from(text))) return text;
   throw new KvError(
     'UNSUPPORTED',
     `the key with the bytes ${bytes.toString('hex')} is no text: read it with a store whose keys are bytes`,

@@ -60,10 +60,27 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
 export function rangeRequest(options: RangeOptions, maxKeyBytes: number, seenRevision: number): RangeRequest {
+  const { key, end } = selectedKeys(options, maxKeyBytes);
+  const view = selectionOf(options);
+  const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, seenRevision);
+  // Spreads would take longer than a short read.
   return {
-    ...selectedKeys(options, maxKeyBytes),
-    ...selectionOf(options),
-    ...readOptionsOf(options, seenRevision),
+    key,
+    end,
+    limit: view.limit,
+    sortTarget: view.sortTarget,
+    sortOrder: view.sortOrder,
+    keysOnly: view.keysOnly,
+    countOnly: view.countOnly,
+    counted: view.counted,
+    minModRevision: view.minModRevision,
+    maxModRevision: view.maxModRevision,
+    minCreateRevision: view.minCreateRevision,
+    maxCreateRevision: view.maxCreateRevision,
+    level,
+    minRevision,
+    revision,
+    atTimeMs,
     maxBytes: 0,
   };
 }
@@ -90,13 +107,6 @@ export function selectionOf(view: RangeView): RangeSelection {
     keysOnly: view.keysOnly ?? false,
     countOnly: view.countOnly ?? false,
     counted: view.counted || view.withTotal || false,
-    ...filtersOf(view),
-  };
-}
-
-/** A bound of 0 is none. */
-function filtersOf(view: RevisionFilters): Record<keyof RevisionFilters, number> {
-  return {
     minModRevision: checkRevision(view.minModRevision, 'minModRevision'),
     maxModRevision: checkRevision(view.maxModRevision, 'maxModRevision'),
     minCreateRevision: checkRevision(view.minCreateRevision, 'minCreateRevision'),
@@ -104,9 +114,17 @@ function filtersOf(view: RevisionFilters): Record<keyof RevisionFilters, number>
   };
 }
 
-/** @throws KvError INVALID_ARGUMENT */
+/**
+ * A bound of 0 is none.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function hasFilters(view: RevisionFilters): boolean {
-  return Object.values(filtersOf(view)).some((bound) => bound > 0);
+  const sum =
+    checkRevision(view.minModRevision, 'minModRevision') +
+    checkRevision(view.maxModRevision, 'maxModRevision') +
+    checkRevision(view.minCreateRevision, 'minCreateRevision') +
+    checkRevision(view.maxCreateRevision, 'maxCreateRevision');
+  return sum > 0;
 }
 
 /** Keys are stored in order, so ascending key order needs no sort. */

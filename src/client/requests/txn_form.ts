@@ -117,7 +117,7 @@ function txnPut<In>(
     throw new KvError('INVALID_ARGUMENT', 'a put either has a value or keeps the one that is there');
   if (!operation.ignoreValue) {
     const put = putOperation({ key, value: operation.value, ttlMs, keepTtl, lease }, form, limits);
-    return { ...put, prevKv, ignoreLease };
+    return prevKv || ignoreLease ? { ...put, prevKv, ignoreLease } : put;
   }
   return {
     type: 'put',
@@ -137,15 +137,24 @@ function txnCompare<In>(
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): Compare {
-  const targets = Object.entries(compare).filter(
-    ([name, given]) => COMPARE_TARGETS.has(name) && given !== undefined,
+  const targets = Object.keys(compare).filter(
+    (name) => COMPARE_TARGETS.has(name) && Reflect.get(compare, name) !== undefined,
   );
-  if (targets.length > 1) {
-    const names = targets.map(([name]) => name).join(' and ');
-    throw new KvError('INVALID_ARGUMENT', `a comparison is about one thing, not ${names}: write two`);
-  }
-  const keys = comparedKeys(compare, limits);
-  const defaults = { ...keys, value: NO_BYTES, lease: 0n, number: 0 };
+  if (targets.length > 1)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `a comparison is about one thing, not ${targets.join(' and ')}: write two`,
+    );
+  const { key, end } = comparedKeys(compare, limits);
+  const defaults: Compare = {
+    key,
+    end,
+    target: 'version',
+    result: '=',
+    value: NO_BYTES,
+    lease: 0n,
+    number: 0,
+  };
   const name = compare.is === undefined ? 'op' : 'is';
   const result = compare[name] ?? '=';
   if (result !== (compare.op ?? result))

@@ -77,13 +77,32 @@ export class RangeCollector {
     return this.bufferedBytes;
   }
 
-  /** Adds the next record, which only has to stay valid during the call. */
-  add(record: StoredRecord): void {
+  /** True if every record belongs to the result until the limit is reached. */
+  get isPlain(): boolean {
+    return this.order === undefined && !this.filtered && !this.selection.countOnly;
+  }
+
+  /** Notes a further record without reading it. REQUIRES: `isPlain`, and the limit is reached. */
+  noteMore(): void {
+    this.passed++;
+  }
+
+  /**
+   * Adds the next record, which only has to stay valid during the call.
+   * @param isOwned The record is a copy already, and has no value if the selection wants none.
+   */
+  add(record: StoredRecord, isOwned = false): void {
     this.seen++;
     if (this.countsOnly || (this.filtered && !matchesFilters(this.selection, record))) return;
     this.passed++;
-    if (this.order === undefined) this.append(record);
+    if (this.order === undefined) this.append(record, isOwned);
     else this.addCandidate(record, this.order);
+  }
+
+  /** Frees the buffered records of a read that is given up. */
+  clear(): void {
+    this.buffered = [];
+    this.bound = undefined;
   }
 
   finish(): CollectedRange {
@@ -97,9 +116,9 @@ export class RangeCollector {
     return { records, more, count: selection.counted || selection.countOnly ? this.seen : records.length };
   }
 
-  private append(record: StoredRecord): void {
+  private append(record: StoredRecord, isOwned: boolean): void {
     if (this.buffered.length >= this.limit) return;
-    const copy = this.selection.keysOnly ? copyWithoutValue(record) : copyRecord(record);
+    const copy = isOwned ? record : this.selection.keysOnly ? copyWithoutValue(record) : copyRecord(record);
     const bytes = recordBytes(copy);
     if (this.bufferedBytes + bytes > this.maxBytes) {
       this.full = true;

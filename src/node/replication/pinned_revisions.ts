@@ -10,6 +10,7 @@ const MAX_PINS = 10_000;
 
 export class PinnedRevisions {
   /** Maps each pinned revision to its expiry time, least recently used first. */
+  #lastTouched = 0;
   readonly #expiries = new Map<number, number>();
   readonly #nowMs: () => number;
 
@@ -19,7 +20,9 @@ export class PinnedRevisions {
 
   /** Marks a revision as in use from now for PIN_MS. */
   touch(revision: number): void {
-    this.#expiries.delete(revision);
+    // A map leaves a deleted entry in its chain, so moving the same key again and again gets slow.
+    if (revision !== this.#lastTouched) this.#expiries.delete(revision);
+    this.#lastTouched = revision;
     this.#expiries.set(revision, this.#nowMs() + PIN_MS);
     if (this.#expiries.size > MAX_PINS) {
       for (const oldest of this.#expiries.keys()) {

@@ -19,7 +19,16 @@ import type { Call } from './recorder.ts';
 import { valueToken } from './values.ts';
 
 /** Optional features that a workload can exercise in addition to plain key-value calls. */
-export const LOAD_PARTS = ['leases', 'nested', 'compaction', 'filters', 'rights', 'locks', 'quotas'] as const;
+export const LOAD_PARTS = [
+  'leases',
+  'nested',
+  'compaction',
+  'filters',
+  'rights',
+  'locks',
+  'quotas',
+  'counters',
+] as const;
 export type LoadPart = (typeof LOAD_PARTS)[number];
 
 const LEASE_KEYS = 12;

@@ -30,6 +30,7 @@ import type {
 } from '../history/events/observations.ts';
 import type { ModelTxn } from '../history/events/reference_txn.ts';
 import type { ContentionRecord } from '../history/guarantees/contention_check.ts';
+import type { IncrementSeen } from '../history/guarantees/counter_check.ts';
 import type { MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
 import type { PermissionRecord } from '../history/guarantees/permission_check.ts';
 import type { DirectCalls } from './direct_calls.ts';
@@ -79,6 +80,7 @@ export class Recorder {
   rights: PermissionRecord | undefined;
   /** Set if the run uses locks and elections. */
   contention: ContentionRecord | undefined;
+  readonly increments: IncrementSeen[] = [];
   /** Set if the run uses quotas and alarms. */
   maintenance: MaintenanceRecord | undefined;
   /** @deprecated Use `maintenance`. */

@@ -18,6 +18,7 @@ import { lastCovered } from '../history/events/event_history.ts';
 import type { WatcherRecord } from '../history/events/observations.ts';
 import { CallGenerator, type CallSource, SharedKeys } from './call_generator.ts';
 import { Contention } from './contention.ts';
+import { countOnce } from './counting.ts';
 import type { DirectCalls } from './direct_calls.ts';
 import { MaintenanceLoad } from './maintenance_load.ts';
 import { type LoadPart, ModelCallGenerator, SharedModel } from './model_call_generator.ts';
@@ -79,6 +80,7 @@ const PROBE_TIMEOUT_MS = 5_000;
 const MODEL_SLOTS: readonly [number, number] = [3, 5];
 const RESTRICTED_SLOTS: readonly [number, number] = [3, 5];
 const LOCKS_SLOTS: readonly [number, number] = [3, 5];
+const COUNTER_SLOTS: readonly [number, number] = [2, 4];
 /** Factors applied to the normal pause between two calls. */
 const RESTRICTED_PAUSE_FACTOR = 0.1;
 const CONTENDER_PAUSE_FACTOR = 0.3;
@@ -263,8 +265,9 @@ export class Workload {
     const { sleep, spreadMs } = this.#options;
     await sleep(random.int(1, Math.max(1, Math.floor(spreadMs / 50))));
     while (this.#callsLeft > 0) {
-      if (kind === 'locks') {
-        await this.#contend(`c${++this.#clientCount}`, random);
+      if (kind === 'locks' || kind === 'counters') {
+        const name = `c${++this.#clientCount}`;
+        await (kind === 'locks' ? this.#contend(name, random) : this.#count(name, random));
         continue;
       }
       const client = this.#client(`c${++this.#clientCount}`, kind);
@@ -354,6 +357,24 @@ export class Workload {
     for (const real of [client.real, lockClient]) await real.close().catch(recordError('close'));
   }
 
+  /** Runs one client that increments counters. */
+  async #count(name: string, random: SeededRandom): Promise<void> {
+    const { sleep, spreadMs, ops, nowMs, connect } = this.#options;
+    const { increments, strangeErrors } = this.recorder;
+    const client = connect(name, undefined, this.#permissions?.login('counters'));
+    const meanMs = (spreadMs * this.#kinds.length) / Math.max(1, ops);
+    try {
+      for (let calls = random.int(10, 100); calls > 0 && this.#callsLeft > 0; calls--) {
+        this.#callsLeft--;
+        await countOnce(client.store, random, nowMs, increments);
+        await sleep(random.chance(0.5) ? 0 : 3 * meanMs * random.next());
+      }
+      await client.close();
+    } catch (error) {
+      strangeErrors.push({ operation: 'counting', error });
+    }
+  }
+
   async #watch(client: Client, random: SeededRandom): Promise<void> {
     const { sleep, spreadMs } = this.#options;
     client.watches++;
@@ -393,7 +414,7 @@ export class Workload {
 }
 
 /** Parts that have their own dedicated clients. */
-const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas']);
+const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas', 'counters']);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 
 function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRandom): SlotKind[] {
@@ -402,6 +423,8 @@ function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRa
   if (hasModel) kinds.push(...new Array<SlotKind>(random.int(...MODEL_SLOTS)).fill('model'));
   if (parts.has('rights')) kinds.push(...new Array<SlotKind>(random.int(...RESTRICTED_SLOTS)).fill('rights'));
   if (parts.has('locks')) kinds.push(...new Array<SlotKind>(random.int(...LOCKS_SLOTS)).fill('locks'));
+  if (parts.has('counters'))
+    kinds.push(...new Array<SlotKind>(random.int(...COUNTER_SLOTS)).fill('counters'));
   return kinds;
 }
 

@@ -125,10 +125,13 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     const bound = nearestEnd(pages, (a, b) => sign * compareKeys(a.key, b.key));
     const cursors = pages.filter(({ records }) => records.length > 0).map((page) => pageCursor(page.records));
     const only = cursors.length === 1 ? cursors[0] : undefined;
+    // No record lies beyond the bound until the bound's own page is used up.
+    const bounding = cursors.find(({ records }) => records.at(-1) === bound);
     for (;;) {
       const record = only === undefined ? nextByKey(cursors, reverse) : only.records[only.at++];
       if (record === undefined) break;
-      if (cursors.length > 1 && bound !== undefined && sign * compareKeys(record.key, bound.key) > 0) break;
+      const mayPass = bounding !== undefined && bounding.at === bounding.records.length;
+      if (mayPass && sign * compareKeys(record.key, bound!.key) > 0) break;
       if ((record.flags & FLAG_TOMBSTONE) !== 0) {
         this.#tombstones++;
         gaps.tombstone(record.key);
@@ -274,27 +277,25 @@ function pageCursor(records: readonly StoredRecord[]): PageCursor {
  * flushing memtable and the tree. For such duplicates, the first source wins.
  *
  * Returns the newest record of the next key in scan direction, or undefined at the end. Advances all cursors
- * past that key.
+ * past that key, and may drop older records of later keys.
  * REQUIRES: each source has at most one record per key.
  */
 function nextByKey(cursors: readonly PageCursor[], reverse: boolean): StoredRecord | undefined {
-  let best: StoredRecord | undefined;
+  let best: PageCursor | undefined;
   for (const cursor of cursors) {
-    const record = cursor.records[cursor.at];
-    if (record === undefined) continue;
+    if (cursor.at === cursor.records.length) continue;
     if (best === undefined) {
-      best = record;
+      best = cursor;
       continue;
     }
-    const order = compareKeys(record.key, best.key);
-    if (order === 0 ? record.modRevision > best.modRevision : reverse ? order > 0 : order < 0) best = record;
+    const record = cursor.records[cursor.at]!;
+    const rival = best.records[best.at]!;
+    const order = compareKeys(record.key, rival.key);
+    const wins = order === 0 ? record.modRevision > rival.modRevision : reverse ? order > 0 : order < 0;
+    if (order === 0) (wins ? best : cursor).at++;
+    if (wins) best = cursor;
   }
-  if (best === undefined) return undefined;
-  for (const cursor of cursors) {
-    const record = cursor.records[cursor.at];
-    if (record !== undefined && (record === best || compareKeys(record.key, best.key) === 0)) cursor.at++;
-  }
-  return best;
+  return best?.records[best.at++];
 }
 
 /**

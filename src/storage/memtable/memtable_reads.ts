@@ -12,6 +12,7 @@
  */
 
 import {
+  compareKeys,
   FLAG_TOMBSTONE,
   type ScanPage,
   type ScanRequest,
@@ -130,20 +131,14 @@ export class MemtableReads {
   scan(request: ScanRequest): ScanPage {
     const records: StoredRecord[] = [];
     const { start, end, revision, limit, maxBytes, keysOnly } = request;
-    if (end !== undefined && Buffer.compare(start, end) >= 0) return { records, more: false };
+    if (end !== undefined && compareKeys(start, end) >= 0) return { records, more: false };
     const { mem } = this;
     const { wasm } = mem;
     const reverse = request.reverse ? 1 : 0;
     const tombstones = request.tombstones === true ? 1 : 0;
-    let node: number;
-    let stop: number;
-    if (request.reverse) {
-      node = end === undefined ? wasm.last() : this.seekBefore(end);
-      stop = this.seekBefore(start);
-    } else {
-      node = this.seek(start);
-      stop = end === undefined ? 0 : this.seek(end);
-    }
+    let node = !request.reverse ? this.seek(start) : end === undefined ? wasm.last() : this.seekBefore(end);
+    const bound = request.reverse ? start : end;
+    const stop = bound === undefined ? -1 : mem.stageBound(bound);
     let bytes = 0;
     while (node !== 0 && records.length < limit && bytes < maxBytes) {
       // `collect` has no byte limit, so start with a small batch in case `maxBytes` is reached early.

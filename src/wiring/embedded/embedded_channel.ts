@@ -10,13 +10,7 @@ import type { CallByName, Channel, ChannelOptions } from '../../client/types/cha
 import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
-import {
-  copyRecord,
-  copyWithValue,
-  isBorrowed,
-  type MaybePromise,
-  type StoredRecord,
-} from '../../foundation/record.ts';
+import { copyRecord, isBorrowed, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../../foundation/slab.ts';
 import type { Command, CommandResult, KvEvent } from '../../kv/model/command.ts';
 import { methodOf, tcpCallOf } from '../../service/calls.ts';
@@ -38,6 +32,7 @@ export class EmbeddedChannel implements Channel {
   readonly #service: LocalService;
   readonly #stop: () => Promise<void>;
   readonly #timers: Timers | undefined;
+  readonly #slab = new Slab(VALUE_SLAB_BYTES);
   readonly #watches = new Set<BatchQueue>();
   /** The number of calls in flight, excluding gets, scans and writes. */
   #pendingCalls = 0;
@@ -89,8 +84,14 @@ export class EmbeddedChannel implements Channel {
     const response = withSignalAndTimeout(options, false, this.#timers, () =>
       this.#service.scan(request, trustedOptions(options)),
     );
-    return response instanceof Promise ? response.then(ownedScan) : ownedScan(response);
+    return response instanceof Promise ? response.then(this.#ownedScan) : this.#ownedScan(response);
   }
+
+  readonly #ownedScan = ({ revision, records, more, owned }: ScanPageResponse): ScanPageResponse => ({
+    revision,
+    records: owned === true ? records : records.map((record) => this.#slab.own(record)),
+    more,
+  });
 
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
     return this.#call(options, false, (call) => this.#service.range(request, call));
@@ -163,21 +164,6 @@ function ownedEvent({ type, record, previous }: KvEvent): KvEvent {
 
 function ownedGet({ revision, record }: GetResponse): GetResponse {
   return { revision, record: record === undefined ? undefined : ownedRecord(record) };
-}
-
-/** Shorter pages would leave most of a slab unused. */
-const MIN_RECORDS_FOR_SLAB = 32;
-
-function ownedScan({ revision, records, more, owned }: ScanPageResponse): ScanPageResponse {
-  if (owned === true) return { revision, records, more };
-  const slab = records.length < MIN_RECORDS_FOR_SLAB ? undefined : new Slab(VALUE_SLAB_BYTES);
-  return { revision, records: records.map((record) => ownedScanned(record, slab)), more };
-}
-
-/** A scanned record's key and value come from the same source, so checking the key covers both. */
-function ownedScanned(record: StoredRecord, slab: Slab | undefined): StoredRecord {
-  if (!isBorrowed(record.key)) return record;
-  return slab === undefined ? copyRecord(record) : copyWithValue(record, slab.copyShared(record.value));
 }
 
 /** Always copies the key, because it aliases the request's buffer, which the caller may reuse. */

@@ -2,10 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../../src/foundation/record.ts';
+import { runsOf } from '../../../src/storage/tables/format/levels.ts';
 import { DONE, MergeCursor, MORE } from '../../../src/storage/tables/merge/merge_cursor.ts';
 import type { MergeBounds, TableSource } from '../../../src/storage/tables/merge/merge_input.ts';
 import { MergeMemory, MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.ts';
-import { runsOf } from '../../../src/storage/tables/merge/open_scan.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { formatRecords, plainRecord } from '../record_model.ts';

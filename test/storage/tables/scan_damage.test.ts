@@ -221,7 +221,11 @@ test('over a set of tables: the same answers, damage is told to the set, files c
   tables.onDamage = ({ problem, fileNumber }) => damages.push(`${fileNumber}: ${problem}`);
   tables.publish([numbers[0]!, numbers[1]!, [], numbers[2]!]);
   const pins = new RunPins(tables);
-  const scanner = new TableScanner({ tables: pins, ports, build: 'debug' });
+  const scanner = new TableScanner({
+    tables: { warm: true, pinRuns: () => pins.pinRuns() },
+    ports,
+    build: 'debug',
+  });
   const random = seeded(7);
   for (let i = 0; i < 100; i++) {
     const request = randomScan(random, 1, model.revision);
@@ -230,13 +234,14 @@ test('over a set of tables: the same answers, damage is told to the set, files c
     assert.equal(formatRecords(page.records), formatRecords(expected.records), JSON.stringify(request));
     assert.is(page.more, expected.more);
   }
-  const { cacheMisses } = tables.stats();
-  assert.is(cacheMisses, 0, 'scans leave the cache alone');
+  assert.is(tables.stats().cacheMisses, 0, 'scans leave the cache alone');
   const victim = infos[2]![0]!;
   await lab.flipBit(victim, 10);
-  const error = await thrownBy(() => scanner.scan(FULL_SCAN));
-  assert.ok(error instanceof KvError && error.code === 'CORRUPT');
-  assert.equal(damages, [`${victim.fileNumber}: the checksum of a block is wrong`]);
+  for (const read of [() => scanner.scan(FULL_SCAN), () => pins.readHead(FULL_SCAN, true)]) {
+    const error = await thrownBy(read);
+    assert.ok(error instanceof KvError && error.code === 'CORRUPT');
+    assert.equal(damages.splice(0), [`${victim.fileNumber}: the checksum of a block is wrong`]);
+  }
   await scanner.scan({ ...FULL_SCAN, start: Uint8Array.of(0), end: victim.smallestKey, limit: 1 });
   scanner.close();
   await tables.close();

@@ -10,7 +10,8 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
+import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../../foundation/record.ts';
+import { Slab, VALUE_SLAB_BYTES } from '../../../foundation/slab.ts';
 import { recordBytes } from '../../../kv/model/limits.ts';
 import {
   needsFullScan,
@@ -26,6 +27,7 @@ import type {
   RangeRequest,
   RangeResponse,
   ScanPageRequest,
+  ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
@@ -58,6 +60,7 @@ export class RangeReads {
   readonly #store: { readonly revision: number };
   readonly #ports: Ports;
   readonly #limits: RangeLimits;
+  readonly #slab = new Slab(VALUE_SLAB_BYTES);
 
   constructor(
     reads: Pick<Service, 'get' | 'scan'>,
@@ -76,54 +79,35 @@ export class RangeReads {
    * general read error
    */
   async range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse> {
-    const { requestTimeoutMs } = this.#limits;
+    const { requestTimeoutMs, maxRangeBytes } = this.#limits;
     const deadlineMs = this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? requestTimeoutMs);
-    for (let start = 1; ; start++) {
-      try {
-        return await this.#read(request, options, deadlineMs);
-      } catch (error) {
-        // A manual compaction overtook the scan. A read of the latest state can retry at a newer revision.
-        const retryable = error instanceof KvError && error.code === 'COMPACTED' && start < MAX_ATTEMPTS;
-        if (!retryable || request.revision !== 0 || request.atTimeMs !== undefined) throw error;
-      }
-    }
-  }
-
-  async #read(
-    request: RangeRequest,
-    options: CallOptions | undefined,
-    deadlineMs: number,
-  ): Promise<RangeResponse> {
+    const maxBytes = Math.min(request.maxBytes === 0 ? Infinity : request.maxBytes, maxRangeBytes);
     const hold = options?.room?.begin();
     try {
-      for (;;) {
-        const response = await this.#attempt(request, options, deadlineMs, hold);
-        if (!('room' in response)) return response;
-        await response.room;
+      for (let attempts = 1; ; ) {
+        const collector = new RangeCollector(request, maxBytes);
+        try {
+          const revision = await (request.end === undefined
+            ? this.#oneKey(request, options, collector)
+            : this.#pages(request, request.end, options, collector, deadlineMs, hold));
+          if (typeof revision !== 'number') {
+            collector.clear();
+            await revision.room;
+            continue;
+          }
+          if (collector.overflows) throw tooLarge(maxBytes);
+          const { records, more, count } = collector.finish();
+          return { revision, records, more, count };
+        } catch (error) {
+          // A manual compaction overtook the scan. A read of the latest state can retry at a newer revision.
+          const retryable =
+            error instanceof KvError && error.code === 'COMPACTED' && attempts++ < MAX_ATTEMPTS;
+          if (!retryable || request.revision !== 0 || request.atTimeMs !== undefined) throw error;
+        }
       }
     } finally {
       hold?.release();
     }
-  }
-
-  async #attempt(
-    request: RangeRequest,
-    options: CallOptions | undefined,
-    deadlineMs: number,
-    hold: ResponseReservation | undefined,
-  ): Promise<RangeResponse | MemoryWait> {
-    const maxBytes = Math.min(
-      request.maxBytes === 0 ? Infinity : request.maxBytes,
-      this.#limits.maxRangeBytes,
-    );
-    const collector = new RangeCollector(request, maxBytes);
-    const revision =
-      request.end === undefined
-        ? await this.#oneKey(request, options, collector)
-        : await this.#pages(request, request.end, options, collector, deadlineMs, hold);
-    if (typeof revision !== 'number') return revision;
-    if (collector.overflows) throw tooLarge(maxBytes);
-    return { revision, ...collector.finish() };
   }
 
   async #oneKey(
@@ -147,20 +131,23 @@ export class RangeReads {
     deadlineMs: number,
     hold: ResponseReservation | undefined,
   ): Promise<number | MemoryWait> {
-    const slice = new TimeSlice(this.#ports);
+    let slice: TimeSlice | undefined;
     const reverse = scansReverse(request);
     const fullScan = needsFullScan(request);
     // A read of the latest state reports the scanned revision, so that a watch started from it misses
     // nothing.
     const isHistorical = request.revision !== 0 || request.atTimeMs !== undefined;
-    let [from, to] = compareKeys(request.key, end) < 0 ? [request.key, end] : [request.key, request.key];
+    let from = request.key;
+    let to = compareKeys(from, end) < 0 ? end : from;
+    // A page says whether more follows. Only a sort needs the record itself.
+    const wanted = fullScan ? Number.POSITIVE_INFINITY : request.limit + (collector.isPlain ? 0 : 1);
     let { level, revision, minRevision, atTimeMs } = request;
     let responseRevision = 0;
     for (let taken = 0; ; ) {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
       const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
-      const limit = fullScan ? pageSize : Math.min(pageSize, request.limit + 1 - taken);
-      const page = await this.#collectPage(
+      const limit = Math.min(pageSize, wanted - taken);
+      const reading = this.#collectPage(
         {
           level,
           revision,
@@ -177,16 +164,19 @@ export class RangeReads {
         collector,
         (bytes) => hold?.grow(bytes, deadlineMs),
       );
+      const page = reading instanceof Promise ? await reading : reading;
       if ('room' in page) return page;
       const { count, lastKey, revision: shown } = page;
       if (responseRevision === 0)
         responseRevision = isHistorical ? Math.max(shown, this.#store.revision) : shown;
-      if (lastKey === undefined || collector.done || collector.overflows) return responseRevision;
       taken += count;
+      if (lastKey !== undefined && taken === wanted && collector.isPlain) collector.noteMore();
+      if (lastKey === undefined || collector.done || collector.overflows) return responseRevision;
       // Read the remaining pages locally, at the first page's revision.
       [level, revision, minRevision, atTimeMs] = ['eventual', shown, 0, undefined];
       if (reverse) to = lastKey;
       else from = keyAfter(lastKey);
+      slice ??= new TimeSlice(this.#ports);
       await slice.yieldToIo();
       if (this.#ports.clock.monotonicMs() > deadlineMs) {
         throw new KvError('TIMEOUT', 'the range was not read to its end in time');
@@ -195,19 +185,24 @@ export class RangeReads {
   }
 
   /** A separate method, so that the garbage collector can free a page while the read awaits the next. */
-  async #collectPage(
+  #collectPage(
     request: ScanPageRequest,
     options: CallOptions | undefined,
     collector: RangeCollector,
     reserve: (bytes: number) => Promise<void> | undefined,
-  ): Promise<CollectedPage | MemoryWait> {
+  ): MaybePromise<CollectedPage | MemoryWait> {
+    const collect = ({ records, more, revision, owned }: ScanPageResponse): CollectedPage | MemoryWait => {
+      const room = reserve(collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)));
+      if (room !== undefined) return { room };
+      // A result that keeps only some records of a page copies them, so that it does not hold the rest.
+      const keepsAll = collector.isPlain && !collector.countsOnly;
+      for (const record of records)
+        collector.add(keepsAll && owned !== true ? this.#slab.own(record) : record, keepsAll);
+      const last = more ? records.at(-1) : undefined;
+      return { count: records.length, lastKey: last && new Uint8Array(last.key), revision };
+    };
     const page = this.#reads.scan(request, options);
-    const { records, more, revision } = page instanceof Promise ? await page : page;
-    const room = reserve(collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)));
-    if (room !== undefined) return { room };
-    for (const record of records) collector.add(record);
-    const last = more ? records.at(-1) : undefined;
-    return { count: records.length, lastKey: last && new Uint8Array(last.key), revision };
+    return page instanceof Promise ? page.then(collect) : collect(page);
   }
 }
 

@@ -17,6 +17,13 @@ import type { ModelTxn, ModelTxnResult } from './reference_txn.ts';
  * them.
  */
 export const LOCK_QUEUE_PREFIX = 'c/';
+/** The key prefix for counters, which counter_check.ts checks. */
+export const COUNTER_PREFIX = 'i/';
+
+/** Returns true if the key's values do not come from recorded puts. */
+export function hasOwnChecker(key: string): boolean {
+  return key.startsWith(LOCK_QUEUE_PREFIX) || key.startsWith(COUNTER_PREFIX);
+}
 
 /**
  * `ok`: the operation took effect. `fail`: it definitely did not. `info`: unknown, and it may still take

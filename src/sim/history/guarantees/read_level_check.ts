@@ -9,8 +9,8 @@
  */
 import type { EventHistory } from '../events/event_history.ts';
 import {
+  hasOwnChecker,
   isWrite,
-  LOCK_QUEUE_PREFIX,
   type OperationRecord,
   type Violation,
   Violations,
@@ -71,7 +71,7 @@ function checkWritten(operation: OperationRecord, history: EventHistory, violati
   for (const result of operation.results) {
     const entries = result.type === 'get' ? [result.entry] : result.type === 'scan' ? result.entries : [];
     for (const entry of entries) {
-      if (entry === undefined || entry.key.startsWith(LOCK_QUEUE_PREFIX)) continue;
+      if (entry === undefined || hasOwnChecker(entry.key)) continue;
       const putOperation = history.operationByValue.get(entry.value);
       const details = { operation: operation.id, level: operation.level, key: entry.key, value: entry.value };
       if (putOperation === undefined) {

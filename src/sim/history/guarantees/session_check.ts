@@ -13,9 +13,9 @@
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import {
+  hasOwnChecker,
   inRange,
   isWrite,
-  LOCK_QUEUE_PREFIX,
   type OperationRecord,
   type Step,
   takenSteps,
@@ -126,7 +126,7 @@ function checkKey(
         !history.covers(previous.revision, revision);
       if (!mayExpire) unexplainedDeletes++;
     } else if (previous?.type === 'put' && value === version.value) {
-      unexplainedTouches++;
+      if (!hasOwnChecker(key)) unexplainedTouches++;
       previous = version;
       continue;
     }
@@ -181,7 +181,7 @@ function recordAppliedRevision(
   const { revision, key } = version;
   // Skip if a touch of unknown outcome may have written this version and the previous one was not observed.
   if (history.maybeTouched(key) && !history.covers(Math.max(2, revision - 1), revision)) return;
-  if (key.startsWith(LOCK_QUEUE_PREFIX)) return;
+  if (hasOwnChecker(key)) return;
   const putter = history.operationByValue.get(value);
   if (putter === undefined) {
     found.add(`${key} has a value that nobody wrote`, { key, revision, value });

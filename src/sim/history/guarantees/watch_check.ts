@@ -17,8 +17,8 @@
 import { type EventHistory, firstCovered, type KeyVersion, lastCovered } from '../events/event_history.ts';
 import {
   type BatchSeen,
+  hasOwnChecker,
   inRange,
-  LOCK_QUEUE_PREFIX,
   type Violation,
   Violations,
   type WatcherRecord,
@@ -105,7 +105,7 @@ function checkEventOrigin(
   found: Violations,
 ): void {
   const { revision, key } = event;
-  if (event.type === 'put' && !key.startsWith(LOCK_QUEUE_PREFIX)) {
+  if (event.type === 'put' && !hasOwnChecker(key)) {
     const putter = history.operationByValue.get(event.value);
     const details = { watcher: name, revision, key, value: event.value };
     if (putter === undefined) found.add(`watcher ${name}: a value that nobody wrote`, details);

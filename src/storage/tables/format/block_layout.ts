@@ -1,9 +1,9 @@
 /**
- * Field offsets of the structures in assembly/entry.ts and assembly/block_builder.ts, for access through
+ * Field offsets of the structures in assembly/entry.ts, block_builder.ts and merge.ts, for access through
  * typed array views.
  *
- * Invariant: the layouts match the opening comments of those two files. Offsets are in bytes. Builders, lists
- * and descriptors are 8-byte aligned.
+ * Invariant: the layouts match the opening comments of those files. Offsets are in bytes. Builders, lists and
+ * descriptors are 8-byte aligned.
  */
 
 /** A decoded record: `key` and `value` are addresses. */
@@ -82,3 +82,35 @@ export const TOO_LARGE = 2;
 export const CUT = 3;
 export const PAUSED = 4;
 export const FLUSHED = 5;
+
+/** One input of a merge. The slots belong to assembly/table_range.ts. */
+export const INPUT = {
+  descriptors: 0,
+  keys: 4,
+  keysBytes: 8,
+  raw: 12,
+  rawBytes: 16,
+  blocks: 20,
+  blockCount: 24,
+  nextBlock: 28,
+  flags: 40,
+  rank: 44,
+  firstSlot: 48,
+  endSlot: 52,
+} as const;
+export const INPUT_BYTES = 64;
+/** The buffers into which an input decodes a block. */
+export const INPUT_DESCRIPTORS_BYTES = MAX_BLOCK_ENTRIES * DESCRIPTOR_BYTES;
+export const INPUT_KEYS_BYTES = 80 * 1024;
+
+/** Result codes of a merge's consumers. */
+export const MERGE_STATUS = {
+  done: 0,
+  needWindow: 1,
+  damaged: 2,
+  disordered: 3,
+  outFull: 4,
+  more: 5,
+  tooLarge: 6,
+  cut: 7,
+} as const;

@@ -237,3 +237,19 @@ function checkNeighbours(before: PlacedTable, after: PlacedTable, level: number)
 export function totalFileBytes(tables: readonly TableInfo[]): number {
   return tables.reduce((sum, info) => sum + info.fileBytes, 0);
 }
+
+/**
+ * Splits level 0, newest first, into sorted runs for a merge. Adjacent tables that are disjoint and in key
+ * order, such as those of one flush, form one run.
+ */
+export function runsOf(level: readonly TableInfo[]): TableInfo[][] {
+  const runs: TableInfo[][] = [];
+  for (const info of level) {
+    const run = runs.at(-1);
+    const last = run?.at(-1);
+    if (run !== undefined && last !== undefined && compareKeys(last.largestKey, info.smallestKey) < 0)
+      run.push(info);
+    else runs.push([info]);
+  }
+  return runs;
+}

@@ -2,7 +2,7 @@
  * The block cache stores block payloads in frames of table memory. A block's index entry points to its frame,
  * so there is no separate map.
  *
- * Admission: while the cache has capacity, it admits every block that a point read loads. A full cache admits
+ * Admission: while the cache has capacity, it admits every block that a read loads. A full cache admits
  * a block only if it also missed within the last N misses, where N is the frame count. This keeps one-off
  * reads from evicting hot blocks.
  *

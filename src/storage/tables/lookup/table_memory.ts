@@ -9,8 +9,8 @@
  * The header holds the epoch words (shared/epochs.ts). The published version is the u32 at header offset 4.
  *
  * Reclamation is epoch-based. A reader enters an epoch and then loads the published version. Retired memory
- * is reused only when no reader can still see it. The writer frees memory only between its own reads, so it
- * needs no epoch.
+ * is reused only when no reader can still see it. The writer needs an epoch only for a range, which loads
+ * blocks while it reads others.
  *
  * Invariants:
  * - Only this file creates the whole-memory views.

@@ -1,6 +1,6 @@
 /**
- * Holds a tree's open tables by level and serves point reads. The tree publishes each change of the levels
- * here. Merges and scans get files and indexes from the set.
+ * Holds a tree's open tables by level and serves point reads and short ranges. The tree publishes each change
+ * of the levels here. Merges and scans get files and indexes from the set.
  *
  * Invariants:
  * - A lookup sees one version of the levels, even if it waits for a block.
@@ -9,14 +9,21 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import { compareKeys, type MaybePromise, type StoredRecord } from '../../../foundation/record.ts';
+import {
+  compareKeys,
+  type MaybePromise,
+  type ScanRequest,
+  type StoredRecord,
+} from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';
 import type { IndexView } from '../format/index_section.ts';
+import { runsOf } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import { BlockCache, ENTRY_BYTES } from './block_cache.ts';
 import { BlockSource, ReadBudget } from './block_source.ts';
+import { CachedRanges, type RangeHead, type SlotRun } from './cached_ranges.ts';
 import { DAMAGED, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
 import { type OpenTable, openTable, type TableDamage } from './open_table.ts';
 import { MAX_KEY_BYTES, TableMemory } from './table_memory.ts';
@@ -71,6 +78,7 @@ export class TableSet {
   readonly #scratch: LookupScratch;
   readonly #cache: BlockCache;
   readonly #source: BlockSource;
+  readonly #ranges: CachedRanges;
   readonly #tables = new Map<number, OpenTable>();
   readonly #byAddress = new Map<number, OpenTable>();
   readonly #opening = new Set<number>();
@@ -85,11 +93,15 @@ export class TableSet {
     this.#disk = options.disk;
     this.#directory = options.directory;
     this.memory = new TableMemory(options.build ?? 'release');
-    const { scratch } = this.memory.addReader();
+    const { scratch, reader } = this.memory.addReader();
     this.#scratch = new LookupScratch(this.memory, scratch);
     this.#cache = new BlockCache(this.memory, options.cacheBytes, options.cacheMayGrow);
     this.budget = new ReadBudget(options.ports.clock);
     this.#source = new BlockSource(this.memory, scratch, this.#cache, this.budget);
+    this.#ranges = new CachedRanges(this.memory, this.#scratch, this.memory.epochOf(reader), {
+      load: (isSync) => this.#loadForRange(isSync),
+      damage: (problem) => this.#damageOfBlock(problem),
+    });
     this.#current = new TableVersion(this.memory, []);
     this.memory.publish(this.#current.address);
   }
@@ -194,6 +206,22 @@ export class TableSet {
     if (status === MISSING) return undefined;
     while (status === NEED_BLOCK) status = this.#readBlock();
     return this.#finishLookup(status, key);
+  }
+
+  /**
+   * Returns the first records of a scan's page, as far as cached blocks and fast reads reach. With `isSync`
+   * it may block on the disk.
+   * @throws KvError CORRUPT, CLOSED
+   */
+  readHead(request: ScanRequest, isSync: boolean): RangeHead {
+    if (this.#closed) throw closedError();
+    return this.#ranges.read(this.#current.runs, request, isSync);
+  }
+
+  #loadForRange(isSync: boolean): number {
+    if (!isSync && !this.budget.warm) return 0;
+    this.#cache.growIfFull();
+    return this.#source.readSync(this.#lookupTable(), this.#scratch.entry);
   }
 
   /** Caches a block that a reader thread missed. Does nothing if `entry` is invalid or reads are slow. */
@@ -317,16 +345,17 @@ export class TableSet {
   #finishLookup(status: number, key: Uint8Array): StoredRecord | undefined {
     try {
       if (status === MISSING) return undefined;
-      if (status === DAMAGED) throw this.#malformed();
+      if (status === DAMAGED)
+        throw this.#damageOfBlock('a block makes no sense, though its checksum is right');
       return this.#scratch.record(key);
     } finally {
       this.#source.release();
     }
   }
 
-  #malformed(): KvError {
+  #damageOfBlock(problem: string): KvError {
     const offset = this.memory.u32[(this.#scratch.entry + 8) >>> 2]!;
-    return this.#lookupTable().damage(offset, 'a block makes no sense, though its checksum is right');
+    return this.#lookupTable().damage(offset, problem);
   }
 
   /** Reads the block that the lookup needs and resumes the lookup. */
@@ -420,6 +449,8 @@ class TableVersion {
   readonly levels: readonly (readonly OpenTable[])[];
   /** Table metadata by level. */
   readonly infos: readonly (readonly TableInfo[])[];
+  /** The sorted runs, newest first. */
+  readonly runs: SlotRun[] = [];
   readonly address: number;
   /**
    * Reference count: one while this is the current version, plus one per pin and per lookup awaiting a block.
@@ -451,6 +482,11 @@ class TableVersion {
       const place = (address + HEADER_BYTES + number * LEVEL_BYTES) >>> 2;
       u32[place] = slot;
       u32[place + 1] = level.length;
+      let first = slot;
+      for (const { length } of number === 0 ? runsOf(this.infos[0]!) : [level]) {
+        if (length > 0) this.runs.push({ first, end: first + length * SLOT_BYTES });
+        first += length * SLOT_BYTES;
+      }
       for (const table of level) {
         u32[slot >>> 2] = table.address;
         u32[(slot + 4) >>> 2] = u32[(table.address + 16) >>> 2]!;

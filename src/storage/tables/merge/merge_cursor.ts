@@ -11,22 +11,14 @@
 import { copyBytes } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../../foundation/record.ts';
-import { DESCRIPTOR_BYTES, MAX_ENTRY_KEY_BYTES } from '../format/block_layout.ts';
-import { INPUT_BYTES, type MergeBounds, MergeInput, type TableSource } from './merge_input.ts';
+import { DESCRIPTOR_BYTES, INPUT_BYTES, MAX_ENTRY_KEY_BYTES, MERGE_STATUS } from '../format/block_layout.ts';
+import { collectedRecords } from '../format/collected_records.ts';
+import { type MergeBounds, MergeInput, type TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
-// Status codes. Must match assembly/merge.ts.
-export const DONE = 0;
-const NEED_WINDOW = 1;
-const DAMAGED = 2;
-const DISORDERED = 3;
-export const OUT_FULL = 4;
-export const MORE = 5;
-export const TOO_LARGE = 6;
-export const CUT = 7;
+export const { done: DONE, outFull: OUT_FULL, more: MORE, tooLarge: TOO_LARGE, cut: CUT } = MERGE_STATUS;
 
 const LIST_CAPACITY = 2048;
-const NO_BYTES = new Uint8Array(0);
 
 /** Reads an input's next window of blocks. */
 export type FillInput = (input: MergeInput) => MaybePromise<void>;
@@ -92,7 +84,7 @@ export class MergeCursor {
   }
 
   /**
-   * Calls `consumer` and refills input windows until it returns a status other than `NEED_WINDOW`.
+   * Calls `consumer` and refills input windows until it returns a status other than `needWindow`.
    * @throws KvError CORRUPT with `file`, `offset` and `problem`.
    * @throws DiskError if a table cannot be opened.
    */
@@ -100,9 +92,9 @@ export class MergeCursor {
     for (;;) {
       const result = consumer();
       const status = result & 0xff;
-      if (status !== NEED_WINDOW) {
-        if (status === DAMAGED) throw this.#input(result).damaged('a block is malformed');
-        if (status === DISORDERED)
+      if (status !== MERGE_STATUS.needWindow) {
+        if (status === MERGE_STATUS.damaged) throw this.#input(result).damaged('a block is malformed');
+        if (status === MERGE_STATUS.disordered)
           throw this.#input(result).damaged('the records of a block are out of order');
         return status;
       }
@@ -136,34 +128,14 @@ export class MergeCursor {
     // An unpooled buffer. It needs no zeroing because it is overwritten immediately.
     const slab = Buffer.allocUnsafeSlow(length);
     copyBytes(this.memory.bytes.subarray(this.#region, this.#region + length), slab, 0);
-    const { buffer } = slab;
-    for (let i = 0; i < count; i++) records.push(this.#record(this.#list + i * DESCRIPTOR_BYTES, buffer));
+    const { words: u32, floats: f64, longs: i64 } = this.memory;
+    collectedRecords({ u32, f64, i64 }, this.#list, count, this.#region, slab, records);
     exports.collectedTaken();
     return length;
   }
 
   close(): void {
     for (const input of this.inputs) input.close();
-  }
-
-  #record(descriptor: number, slab: ArrayBufferLike): StoredRecord {
-    const { words, floats } = this.memory;
-    const word = descriptor >>> 2;
-    const float = descriptor >>> 3;
-    const valueLength = words[word + 3]!;
-    const hasLease = words[word + 10] !== 0 || words[word + 11] !== 0;
-    return {
-      key: new Uint8Array(slab, words[word]! - this.#region, words[word + 1]!),
-      value:
-        valueLength === 0 ? NO_BYTES : new Uint8Array(slab, words[word + 2]! - this.#region, valueLength),
-      modRevision: floats[float + 2]!,
-      createRevision: floats[float + 3]!,
-      version: floats[float + 4]!,
-      subRevision: words[word + 14]!,
-      flags: words[word + 15]!,
-      lease: hasLease ? this.memory.longs[(descriptor + 40) >>> 3]! : 0n,
-      expiresAtMs: floats[float + 6]!,
-    };
   }
 
   #input(result: number): MergeInput {

@@ -14,7 +14,14 @@
 import { u32At } from '../../../foundation/byte_views.ts';
 import { corruptFile } from '../../../foundation/errors.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
-import { MAX_PAYLOAD_BYTES, TRAILER_BYTES } from '../format/block_layout.ts';
+import {
+  INPUT,
+  INPUT_BYTES,
+  INPUT_DESCRIPTORS_BYTES,
+  INPUT_KEYS_BYTES,
+  MAX_PAYLOAD_BYTES,
+  TRAILER_BYTES,
+} from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN } from '../format/format.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import type { MergeMemory } from './merge_memory.ts';
@@ -72,6 +79,8 @@ export interface MergeBounds {
   readonly stop: Uint8Array | undefined;
   readonly smallestRevision: number;
   readonly largestRevision: number;
+  /** True if only each key's newest version at or below `largestRevision` is wanted. */
+  readonly isNewestOnly?: boolean;
   readonly firstWindowBytes: number;
   readonly windowBytes: number;
 }
@@ -81,16 +90,8 @@ const WINDOW_BLOCKS = 512;
 const WINDOW_GROWTH = 2;
 const MIN_RAW_BYTES = 16 * 1024;
 
-// Layout of an input's state. Must match assembly/merge.ts.
-export const INPUT_BYTES = 64;
+// Must match assembly/merge.ts.
 const BLOCK_BYTES = 16;
-const DESCRIPTORS_BYTES = 1024 * 64;
-const KEYS_BYTES = 80 * 1024;
-const RAW = 12;
-const RAW_BYTES = 16;
-const BLOCK_COUNT = 24;
-const NEXT_BLOCK = 28;
-const FLAGS = 40;
 const LAST_WINDOW = 1;
 const SEEKING = 2;
 
@@ -129,19 +130,19 @@ export class MergeInput {
     this.#run = run;
     this.#bounds = bounds;
     this.#windowTarget = Math.min(bounds.firstWindowBytes, bounds.windowBytes);
-    const descriptors = memory.allocate(DESCRIPTORS_BYTES);
-    const keys = memory.allocate(KEYS_BYTES);
+    const descriptors = memory.allocate(INPUT_DESCRIPTORS_BYTES);
+    const keys = memory.allocate(INPUT_KEYS_BYTES);
     this.#blockList = memory.allocate(WINDOW_BLOCKS * BLOCK_BYTES);
     this.#windowCapacity = bounds.windowBytes;
     this.#window = memory.allocate(this.#windowCapacity);
     const { words } = memory;
     words.fill(0, address >>> 2, (address + INPUT_BYTES) >>> 2);
-    words[address >>> 2] = descriptors;
-    words[(address + 4) >>> 2] = keys;
-    words[(address + 8) >>> 2] = KEYS_BYTES;
-    words[(address + 20) >>> 2] = this.#blockList;
-    words[(address + FLAGS) >>> 2] = bounds.seek === undefined ? 0 : SEEKING;
-    words[(address + 44) >>> 2] = rank;
+    words[(address + INPUT.descriptors) >>> 2] = descriptors;
+    words[(address + INPUT.keys) >>> 2] = keys;
+    words[(address + INPUT.keysBytes) >>> 2] = INPUT_KEYS_BYTES;
+    words[(address + INPUT.blocks) >>> 2] = this.#blockList;
+    words[(address + INPUT.flags) >>> 2] = bounds.seek === undefined ? 0 : SEEKING;
+    words[(address + INPUT.rank) >>> 2] = rank;
     this.#tableIndex = this.#firstTable();
   }
 
@@ -164,7 +165,7 @@ export class MergeInput {
 
   /** Reports the block that WebAssembly consumed last as corrupt, and returns the error to throw. */
   damaged(problem: string): Error {
-    const taken = this.#memory.words[(this.#address + NEXT_BLOCK) >>> 2]! - 1;
+    const taken = this.#memory.words[(this.#address + INPUT.nextBlock) >>> 2]! - 1;
     return this.#corrupt(this.#bounds.reverse ? this.#to - taken : this.#from + taken, problem);
   }
 
@@ -185,9 +186,9 @@ export class MergeInput {
 
   #markExhausted(): void {
     const { words } = this.#memory;
-    words[(this.#address + BLOCK_COUNT) >>> 2] = 0;
-    words[(this.#address + NEXT_BLOCK) >>> 2] = 0;
-    words[(this.#address + FLAGS) >>> 2]! |= LAST_WINDOW;
+    words[(this.#address + INPUT.blockCount) >>> 2] = 0;
+    words[(this.#address + INPUT.nextBlock) >>> 2] = 0;
+    words[(this.#address + INPUT.flags) >>> 2]! |= LAST_WINDOW;
   }
 
   #firstTable(): number {
@@ -269,7 +270,7 @@ export class MergeInput {
     const endBlock = this.#lastBlock + step;
     let block = this.#block;
     if (reverse ? block <= endBlock : block >= endBlock) return false;
-    while (block !== endBlock && index.largestRevision(block) < smallestRevision) block += step;
+    while (block !== endBlock && this.#isUnwanted(index, block)) block += step;
     this.#block = block;
     if (block === endBlock) return false;
     const first = block;
@@ -291,6 +292,18 @@ export class MergeInput {
       this.#window = this.#memory.allocate(this.#windowCapacity);
     }
     return true;
+  }
+
+  #isUnwanted(index: BlockIndex, block: number): boolean {
+    const { smallestRevision, largestRevision, isNewestOnly } = this.#bounds;
+    if (index.largestRevision(block) < smallestRevision) return true;
+    // A block with the separator of the one before it holds only older versions of that key.
+    return (
+      isNewestOnly === true &&
+      block > 0 &&
+      index.largestRevision(block - 1) <= largestRevision &&
+      compareKeys(index.separator(block - 1), index.separator(block)) === 0
+    );
   }
 
   #checkedLength(index: BlockIndex, block: number): number {
@@ -347,8 +360,8 @@ export class MergeInput {
       words[entry + 3] = stored;
     }
     if (longest > 0) this.#ensureRawCapacity(longest);
-    words[(this.#address + BLOCK_COUNT) >>> 2] = count;
-    words[(this.#address + NEXT_BLOCK) >>> 2] = 0;
+    words[(this.#address + INPUT.blockCount) >>> 2] = count;
+    words[(this.#address + INPUT.nextBlock) >>> 2] = 0;
     this.readBytes += readBytes;
   }
 
@@ -358,8 +371,8 @@ export class MergeInput {
     if (length <= this.#rawCapacity) return;
     this.#rawCapacity = Math.min(Math.max(2 * length, MIN_RAW_BYTES), MAX_PAYLOAD_BYTES);
     const raw = this.#memory.allocate(this.#rawCapacity);
-    this.#memory.words[(this.#address + RAW) >>> 2] = raw;
-    this.#memory.words[(this.#address + RAW_BYTES) >>> 2] = this.#rawCapacity;
+    this.#memory.words[(this.#address + INPUT.raw) >>> 2] = raw;
+    this.#memory.words[(this.#address + INPUT.rawBytes) >>> 2] = this.#rawCapacity;
   }
 
   #corrupt(block: number, problem: string): Error {

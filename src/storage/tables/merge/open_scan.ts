@@ -3,27 +3,31 @@
  * between them.
  *
  * Invariants:
- * - The scan retains its last page, or only the last batch of a large page, so the next page can start
- *   anywhere within those records. The engine may consume only part of a page when it merges it with
- *   memtables.
+ * - The scan retains the last records of its page, so the next page can start anywhere within them. The
+ *   engine may consume only part of a page when it merges it with memtables.
+ * - Retained records are copies, because callers own the records of a page and may change their bytes.
  * - `more` is exact: it is true only if another visible record follows.
  */
 import {
   compareKeys,
+  copyRecord,
   type MaybePromise,
   type ScanPage,
+  type ScanRequest,
   type StoredRecord,
 } from '../../../foundation/record.ts';
 import type { TableInfo } from '../format/format.ts';
+import { runsOf } from '../format/levels.ts';
+import type { RangeHead } from '../lookup/cached_ranges.ts';
 import type { TableSet } from '../lookup/table_set.ts';
 import { type FillInput, MergeCursor, MORE, OUT_FULL } from './merge_cursor.ts';
 import type { TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
 const REGION_BYTES = 256 * 1024;
-/** A page within these limits is retained whole. For a larger page, only the last batch is retained. */
-const MAX_RETAINED_BYTES = REGION_BYTES;
-const MAX_RETAINED_RECORDS = 2048;
+/** A page that starts further back needs a new scan. */
+const RETAINED_BYTES = 16 * 1024;
+const MAX_RETAINED_RECORDS = 64;
 const MAX_LIMIT = 0x7fffffff;
 const WINDOW_BYTES = 256 * 1024;
 const MIN_FIRST_WINDOW_BYTES = 4 * 1024;
@@ -70,19 +74,17 @@ export class OpenScan {
   budgetBytes = 0;
   /** Whether the page must be returned synchronously. */
   isSync = false;
-  /** The last page returned, or its last batch. It ends at the cursor's position. */
+  /** Copies of the last records returned. They end at the cursor's position. */
   #retained: StoredRecord[] = [];
   /** The record that precedes the current page. */
   #beforePage: StoredRecord | undefined;
   readonly #pinned: PinnedRuns;
   readonly #consume: () => number;
   #records: StoredRecord[] = [];
-  /** Index of the last batch in `#records`, and whether the cursor produced any batch for this page. */
-  #batchStart = 0;
+  /** Whether the cursor produced any batch for this page. */
   #cursorAdvanced = false;
   #limitLeft = 0;
   #bytesLeft = 0;
-  #maxBytes = 0;
 
   /**
    * Takes ownership of `pinned`.
@@ -111,6 +113,7 @@ export class OpenScan {
       stop,
       smallestRevision,
       largestRevision,
+      isNewestOnly: kind === 'newest',
       firstWindowBytes,
       windowBytes: WINDOW_BYTES,
     };
@@ -145,17 +148,15 @@ export class OpenScan {
    */
   page(from: ScanPosition | undefined, limit: number, maxBytes: number): MaybePromise<ScanPage> {
     this.#records = [];
-    this.#batchStart = 0;
     this.#cursorAdvanced = false;
     this.#limitLeft = Math.min(limit, MAX_LIMIT);
-    this.#maxBytes = maxBytes;
     this.#bytesLeft = maxBytes;
     const skipped =
       from === undefined ? -1 : this.#retained.findLastIndex((record) => !this.#isAtOrPast(record, from));
     this.#beforePage = this.#retained[skipped];
     for (const record of this.#retained.slice(skipped + 1)) {
       if (this.#limitLeft <= 0 || this.#bytesLeft <= 0) return this.#finishPage(true);
-      this.#records.push(record);
+      this.#records.push(copyRecord(record));
       this.#limitLeft--;
       this.#bytesLeft -= record.key.length + record.value.length;
     }
@@ -195,10 +196,7 @@ export class OpenScan {
     this.#bytesLeft -= this.cursor.take(this.#records);
     const count = this.#records.length - before;
     this.#limitLeft -= count;
-    if (count > 0) {
-      this.#batchStart = before;
-      this.#cursorAdvanced = true;
-    }
+    if (count > 0) this.#cursorAdvanced = true;
     return status === OUT_FULL;
   }
 
@@ -207,13 +205,16 @@ export class OpenScan {
     this.#records = [];
     // If the cursor did not advance, the retained records still end at its position.
     if (more && this.#cursorAdvanced) {
-      const isSmall =
-        this.#maxBytes - this.#bytesLeft <= MAX_RETAINED_BYTES && records.length <= MAX_RETAINED_RECORDS;
-      const start = isSmall ? 0 : this.#batchStart;
+      const retained: StoredRecord[] = [];
+      let at = records.length - 1;
+      for (let bytes = 0; at >= 0 && bytes < RETAINED_BYTES && retained.length < MAX_RETAINED_RECORDS; at--) {
+        retained.push(copyRecord(records[at]!));
+        bytes += records[at]!.key.length + records[at]!.value.length;
+      }
       // The engine reads one record ahead, so its next page may start between this record and the kept ones.
-      const before = records[start - 1] ?? this.#beforePage;
-      this.#retained = records.slice(start);
-      if (before !== undefined) this.#retained.unshift(before);
+      const before = records[at] ?? this.#beforePage;
+      if (before !== undefined) retained.push(copyRecord(before));
+      this.#retained = retained.reverse();
     }
     return { records, more };
   }
@@ -242,6 +243,10 @@ export class RunPins {
     return this.#tables.budget.warm;
   }
 
+  readHead(request: ScanRequest, isSync: boolean): RangeHead {
+    return this.#tables.readHead(request, isSync);
+  }
+
   /**
    * Pins the current tables. They stay readable until released.
    * @throws KvError CLOSED
@@ -258,26 +263,6 @@ export class RunPins {
     }
     return { runs, release: () => pin.release() };
   }
-}
-
-/**
- * Presents a table set as sorted runs for a merge, newest first.
- *
- * Invariant: adjacent level 0 tables that are disjoint and in key order, such as those of one flush, form one
- * run. Each deeper level is one run.
- *
- * Splits a newest-first list of tables into runs of disjoint tables in key order.
- */
-export function runsOf(level: readonly TableInfo[]): TableInfo[][] {
-  const runs: TableInfo[][] = [];
-  for (const info of level) {
-    const run = runs.at(-1);
-    const last = run?.at(-1);
-    if (run !== undefined && last !== undefined && compareKeys(last.largestKey, info.smallestKey) < 0)
-      run.push(info);
-    else runs.push([info]);
-  }
-  return runs;
 }
 
 function tableSource(tables: TableSet, info: TableInfo): TableSource {

@@ -10,19 +10,22 @@
  * - While the files are warm, reads are synchronous and yield after every `SLICE_BYTES`. Otherwise they are
  *   asynchronous.
  * - To bound memory, scans beyond `MAX_ACTIVE` are queued.
- * - Scans bypass the block cache.
+ * - A new scan first reads its head through the block cache (lookup/cached_ranges.ts). The rest bypasses it.
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import {
   compareKeys,
+  keyAfter,
   type MaybePromise,
   type ScanPage,
   type ScanRequest,
+  type StoredRecord,
   type VersionsRequest,
 } from '../../../foundation/record.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import { ReadBudget } from '../lookup/block_source.ts';
+import type { RangeHead } from '../lookup/cached_ranges.ts';
 import type { MergeInput } from './merge_input.ts';
 import { MergeMemoryPool } from './merge_memory.ts';
 import { OpenScan, type PinnedRuns, type ScanParams, type ScanPosition } from './open_scan.ts';
@@ -44,6 +47,8 @@ export interface ScanTables {
   readonly warm: boolean;
   /** Pins the current tables. They stay readable until released. */
   pinRuns(): PinnedRuns;
+  /** As `TableSet.readHead`. */
+  readHead?(request: ScanRequest, isSync: boolean): RangeHead;
 }
 
 interface TableScannerOptions {
@@ -86,22 +91,46 @@ export class TableScanner {
    * @throws KvError CORRUPT with `file`, `offset` and `problem`; CLOSED; UNAVAILABLE (out of memory)
    */
   scan(request: ScanRequest): MaybePromise<ScanPage> {
-    if (isEmpty(request)) return { records: [], more: false };
-    return this.#page(scanParams(request), startPosition(request), request.limit, request.maxBytes, false);
+    return this.#scan(request, false);
   }
 
   /** Like `scan`, but always synchronous, so it may block on the disk. */
   scanNow(request: ScanRequest): ScanPage {
-    if (isEmpty(request)) return { records: [], more: false };
-    const page = this.#page(
-      scanParams(request),
-      startPosition(request),
-      request.limit,
-      request.maxBytes,
-      true,
-    );
+    const page = this.#scan(request, true);
     if (page instanceof Promise) throw new KvError('INTERNAL', 'a scan that must answer at once has to wait');
     return page;
+  }
+
+  #scan(request: ScanRequest, isSync: boolean): MaybePromise<ScanPage> {
+    if (isEmpty(request)) return { records: [], more: false };
+    const isResumed = this.#idle.length > 0 && this.#idleAt(scanParams(request), startPosition(request)) >= 0;
+    const head = isResumed || this.#closed ? undefined : this.#tables.readHead?.(request, isSync);
+    if (head?.more !== undefined) return { records: head.records, more: head.more };
+    return this.#scanAfter(head?.records ?? [], request, isSync);
+  }
+
+  /** Completes a page that begins with `head`. */
+  #scanAfter(head: StoredRecord[], request: ScanRequest, isSync: boolean): MaybePromise<ScanPage> {
+    const last = head.at(-1)?.key;
+    const rest =
+      last === undefined
+        ? request
+        : request.reverse
+          ? { ...request, end: last }
+          : { ...request, start: keyAfter(last) };
+    if (isEmpty(rest)) return { records: head, more: false };
+    const headBytes = head.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
+    const limit = request.limit - head.length;
+    const page = this.#page(
+      scanParams(rest),
+      startPosition(rest),
+      limit,
+      request.maxBytes - headBytes,
+      isSync,
+    );
+    if (last === undefined) return page;
+    const join = ({ records, more }: ScanPage): ScanPage => ({ records: head.concat(records), more });
+    return page instanceof Promise ? page.then(join) : join(page);
   }
 
   /** Returns one page of key versions. Otherwise behaves like `scan`. */
@@ -234,11 +263,15 @@ export class TableScanner {
     return this.#tables.warm && this.#budget.warm;
   }
 
-  #takeIdle(params: ScanParams, position: ScanPosition | undefined): OpenScan | undefined {
-    const at = this.#idle.findLastIndex(
+  #idleAt(params: ScanParams, position: ScanPosition | undefined): number {
+    return this.#idle.findLastIndex(
       (scan) =>
         scan.version === this.#generation && hasSameParams(scan.params, params) && scan.canResumeAt(position),
     );
+  }
+
+  #takeIdle(params: ScanParams, position: ScanPosition | undefined): OpenScan | undefined {
+    const at = this.#idleAt(params, position);
     return at < 0 ? undefined : this.#idle.splice(at, 1)[0];
   }
 

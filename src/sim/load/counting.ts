@@ -1,0 +1,49 @@
+/**
+ * Workload for counter_check.ts. Clients add one to a few shared counters, alone and in transactions.
+ *
+ * Invariant: nothing else writes a key under `COUNTER_PREFIX`.
+ */
+import type { Store } from '../../client/types/store_types.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { SeededRandom } from '../core/seeded_random.ts';
+import { COUNTER_PREFIX } from '../history/events/observations.ts';
+import type { IncrementSeen } from '../history/guarantees/counter_check.ts';
+
+const COUNTERS = [1, 2, 3].map((number) => `${COUNTER_PREFIX}${number}`);
+
+/** Makes one call, and adds its increments to `seen`. */
+export async function countOnce(
+  store: Store,
+  random: SeededRandom,
+  nowMs: () => number,
+  seen: IncrementSeen[],
+): Promise<void> {
+  const keys = random.shuffled(COUNTERS).slice(0, random.chance(0.7) ? 1 : 2);
+  const timeoutMs = random.chance(0.1) ? random.int(20, 300) : random.int(1_000, 4_000);
+  const calledMs = nowMs();
+  const increments = keys.map(
+    (key): IncrementSeen => ({
+      key,
+      calledMs,
+      answeredMs: Number.POSITIVE_INFINITY,
+      outcome: 'info',
+      value: 0,
+    }),
+  );
+  seen.push(...increments);
+  try {
+    const values = await add(store, keys, timeoutMs);
+    for (const [at, increment] of increments.entries())
+      Object.assign(increment, { answeredMs: nowMs(), outcome: 'ok', value: values[at] });
+  } catch (error) {
+    if (!(error instanceof KvError)) throw error;
+    if (!error.maybeApplied) for (const increment of increments) increment.outcome = 'fail';
+  }
+}
+
+async function add(store: Store, keys: readonly string[], timeoutMs: number): Promise<number[]> {
+  if (keys.length === 1) return [await store.increment(keys[0]!, { timeoutMs })];
+  const then = keys.map((key) => ({ type: 'increment', key }) as const);
+  const { results } = await store.txn({ then }, { timeoutMs });
+  return results.map((result) => (result.type === 'increment' ? result.value : Number.NaN));
+}
