@@ -1,17 +1,15 @@
 /**
  * Temporarily protects revisions from automatic compaction while a paginated read, such as a scan, uses them.
  *
- * Invariants:
- * - A pin expires `PIN_MS` after its last use, so an abandoned scan cannot retain history forever.
- * - At most `MAX_PINS` revisions are pinned. Beyond that, the least recently used pin is evicted.
+ * Invariant: a pin expires `PIN_MS` after its last use, or up to `PERIOD_MS` later, so an abandoned scan
+ * cannot retain history forever.
  */
 const PIN_MS = 30_000;
-const MAX_PINS = 10_000;
+const PERIOD_MS = 1_000;
 
 export class PinnedRevisions {
-  /** Maps each pinned revision to its expiry time, least recently used first. */
-  #lastTouched = 0;
-  readonly #expiries = new Map<number, number>();
+  /** The lowest revision that was used in each period, oldest period first. */
+  readonly #periods: { readonly startMs: number; lastUseMs: number; revision: number }[] = [];
   readonly #nowMs: () => number;
 
   constructor(nowMs: () => number) {
@@ -20,26 +18,24 @@ export class PinnedRevisions {
 
   /** Marks a revision as in use from now for PIN_MS. */
   touch(revision: number): void {
-    // A map leaves a deleted entry in its chain, so moving the same key again and again gets slow.
-    if (revision !== this.#lastTouched) this.#expiries.delete(revision);
-    this.#lastTouched = revision;
-    this.#expiries.set(revision, this.#nowMs() + PIN_MS);
-    if (this.#expiries.size > MAX_PINS) {
-      for (const oldest of this.#expiries.keys()) {
-        this.#expiries.delete(oldest);
-        break;
-      }
+    const nowMs = this.#nowMs();
+    const period = this.#periods.at(-1);
+    if (period === undefined || nowMs - period.startMs >= PERIOD_MS) {
+      this.#dropExpired(nowMs);
+      this.#periods.push({ startMs: nowMs, lastUseMs: nowMs, revision });
+    } else {
+      period.revision = Math.min(period.revision, revision);
+      period.lastUseMs = nowMs;
     }
   }
 
   /** The lowest pinned revision; Infinity when nothing is pinned. */
   lowest(): number {
-    const nowMs = this.#nowMs();
-    let lowest = Number.POSITIVE_INFINITY;
-    for (const [revision, lapseMs] of this.#expiries) {
-      if (lapseMs <= nowMs) this.#expiries.delete(revision);
-      else if (revision < lowest) lowest = revision;
-    }
-    return lowest;
+    this.#dropExpired(this.#nowMs());
+    return Math.min(...this.#periods.map(({ revision }) => revision));
+  }
+
+  #dropExpired(nowMs: number): void {
+    while ((this.#periods[0]?.lastUseMs ?? nowMs) + PIN_MS <= nowMs) this.#periods.shift();
   }
 }
