@@ -139,7 +139,9 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
   try {
     await node.whenLed(OPEN_TIMEOUT_MS);
     await node.whenApplied(OPEN_TIMEOUT_MS);
-    await node.whenExpired();
+    await node.beginExpiry();
+    // Reader threads read the tables directly, and would see the expired keys.
+    if (shared !== undefined) await node.expiryBacklog;
   } catch (error) {
     await node.stop();
     throw fatalError ?? error;
@@ -164,7 +166,10 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
     ports: callPorts,
     maxSessionResults: config.limits.maxSessionResults,
   });
-  const unregister = closeOnExit({ isBusy: () => node.pending || channel.busy, close: () => store.close() });
+  const unregister = closeOnExit({
+    isBusy: () => node.pending || channel.busy || node.expiryBacklog !== undefined,
+    close: () => store.close(),
+  });
   const threads = readers?.threads ?? [];
   const withKeys = textKeys ? store.withTextKeys() : store;
   return Object.assign(codec === undefined ? withKeys : withKeys.withCodec(codec), {
@@ -172,6 +177,8 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
     async getMany(keys: readonly Key[], input: CallOptions = {}, extra?: unknown): Promise<unknown[]> {
       if (!Array.isArray(keys)) throw new KvError('INVALID_ARGUMENT', 'getMany takes an array of keys');
       const call = GET_MANY_OPTIONS.check(input, strict, extra);
+      const backlog = node.expiryBacklog;
+      if (backlog !== undefined) await withSignalAndTimeout(call, false, callPorts.timers, () => backlog);
       const { revision } = node.service.status();
       const running = threads.filter((reader) => reader.running);
       const values = await withSignalAndTimeout(call, false, callPorts.timers, () =>

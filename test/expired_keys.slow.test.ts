@@ -1,10 +1,10 @@
 /** Checks that expired keys are never visible, even in a briefly opened store or right after they expire. */
-import { mkdtempSync, rmSync } from 'node:fs';
+import { cpSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
-import { open } from '../src/index.ts';
+import { type EmbeddedStore, open } from '../src/index.ts';
 import { test } from './suite.ts';
 
 async function inDirectory(run: (path: string) => Promise<void>): Promise<void> {
@@ -38,6 +38,54 @@ test('a store that is opened for a moment only shows no key whose time has come,
       then: [{ type: 'put', key: 'kept/1', value: 'y' }],
     });
     assert.ok(succeeded);
+  }));
+
+const BACKLOG = 30_000;
+const backlogKey = (n: number) => `old/${String(n).padStart(6, '0')}`;
+
+test('open does not wait for many expired keys, and no call sees one of them', () =>
+  inDirectory(async (path) => {
+    const ttlMs = 3_000;
+    const config = { storage: { durability: 'os' } } as const;
+    const source = join(path, 'source');
+    let revision = 0;
+    {
+      await using store = await open({ path: source, config });
+      await store.put('stays', '1');
+      for (let from = 0; from < BACKLOG; from += 1_000) {
+        const keys = Array.from({ length: 1_000 }, (_, i) => backlogKey(from + i));
+        ({ revision } = await store.batch(keys.map((key) => ({ type: 'put', key, value: '7', ttlMs }))));
+      }
+    }
+    await sleep(ttlMs + 20);
+    const last = backlogKey(BACKLOG - 1);
+    /** Returns how many keys were left when the call ended. */
+    const afterOpen = async (name: string, call: (store: EmbeddedStore) => Promise<void>, readers = 0) => {
+      cpSync(source, join(path, name), { recursive: true });
+      await using store = await open({ path: join(path, name), config, readers });
+      await call(store);
+      const ended = await store.put('mark', '');
+      assert.ok(ended.revision > revision);
+      return await store.count({ prefix: 'old/', revision: ended.revision });
+    };
+    const ofOneKey = await afterOpen('keys', async (store) => {
+      assert.is(await store.get(last), undefined);
+      assert.is(await store.getEntry(backlogKey(BACKLOG - 2)), undefined);
+      const compare = [{ key: backlogKey(BACKLOG - 3), exists: false }];
+      const writes = [store.txn({ compare, then: [] }), store.put(backlogKey(BACKLOG - 4), 'a')] as const;
+      assert.ok((await Promise.all(writes))[0].succeeded);
+      assert.is((await store.getEntry(backlogKey(BACKLOG - 4)))?.version, 1);
+      assert.not((await store.delete(backlogKey(BACKLOG - 5))).deleted);
+      assert.not(await store.touch(backlogKey(BACKLOG - 6), { ttlMs: 0 }));
+    });
+    assert.ok(ofOneKey > 1, 'calls on single keys waited for all expired keys');
+    const waiting: Record<string, (store: EmbeddedStore) => Promise<void>> = {
+      count: async (store) => assert.is(await store.count(), 1),
+      getMany: async (store) => assert.equal(await store.getMany([last]), [undefined]),
+      deleteRange: async (store) => assert.is((await store.deleteRange({ prefix: 'old/' })).deleted, 0),
+    };
+    for (const [name, call] of Object.entries(waiting)) assert.is(await afterOpen(name, call), 0, name);
+    assert.is(await afterOpen('readers', async () => undefined, 1), 0);
   }));
 
 test('reads show no key whose time has just come', () =>

@@ -148,7 +148,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       const encoded = this.form.encode(value);
       checkValue(encoded, core.limits.maxValueBytes);
       const ttlMs = checkTtl(options.ttlMs);
-      if (options.lease !== undefined || options.keepTtl) return this.putCommand(key, value, options);
+      if (options.lease !== undefined || options.keepTtl || options.appendRevision)
+        return this.putCommand(key, value, options);
       const written = core.put(key, encoded, ttlMs, options);
       return written instanceof Promise
         ? written.then(this.toPutResult)
@@ -158,7 +159,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     }
   }
 
-  /** The slow path for a put with a lease or `keepTtl`, which builds a full command. */
+  /** The slow path for a put with more options than `ttlMs`, which builds a full command. */
   private async putCommand(key: Key, value: In, options: PutOptions): Promise<{ readonly revision: number }> {
     const operation = putOperation({ key, value, ...options }, this.form, this.core.limits);
     return this.toPutResult(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));

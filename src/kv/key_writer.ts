@@ -2,7 +2,7 @@
  * Writes key versions at the current command's revision, together with their index rows and watch events.
  *
  * Invariants:
- * - Every write or delete of a user key goes through this class, which keeps the version cache current.
+ * - Every write or delete of a user key goes through this class, which keeps the caches current.
  * - A version, its index rows and its event share one revision and subRevision.
  * - Events are published once per command, in subRevision order.
  * - Records in results and events are copies.
@@ -18,6 +18,7 @@ import { hashKey, SPACE_USER } from './model/keyspace.ts';
 import { leaseRowKey } from './model/lease_rows.ts';
 import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
+import { RangeCounts } from './ranges/range_counts.ts';
 
 /** The revision of a new, empty store, as in etcd. */
 export const FIRST_REVISION = 1;
@@ -46,6 +47,8 @@ export class KeyWriter {
   timeMs = 0;
   /** Remaining `MAX_WRITE_AMPLIFICATION_BYTES` budget of the log entry being applied. */
   writeBudgetBytes = MAX_WRITE_AMPLIFICATION_BYTES;
+  /** Created by the first count of a range. */
+  private counts: RangeCounts | undefined = undefined;
 
   private readonly engine: KvEngine;
   private readonly leases: LeaseTable;
@@ -58,6 +61,11 @@ export class KeyWriter {
     this.leases = leases;
     this.quotas = quotas;
     this.versions = versions;
+  }
+
+  get rangeCounts(): RangeCounts {
+    this.counts ??= new RangeCounts();
+    return this.counts;
   }
 
   /** Whether the event listener needs previous versions. */
@@ -110,6 +118,7 @@ export class KeyWriter {
     const keepsExpiry = keepTtl && version > 1 && (oldExpiresAtMs === 0 || oldExpiresAtMs > this.timeMs);
     const expiresAtMs = keepsExpiry ? oldExpiresAtMs : ttlMs === 0 ? 0 : this.expiryAfter(ttlMs);
     this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, expiresAtMs);
+    if (version === 1) this.counts?.changed(key, 1, revision);
     if (expiresAtMs === 0 && lease === 0n) versions.set(key, createRevision, version);
     else versions.invalidate(key);
     if (expiresAtMs !== oldExpiresAtMs) this.moveExpiryRow(key, oldExpiresAtMs, expiresAtMs, sub);
@@ -159,6 +168,7 @@ export class KeyWriter {
     }
     this.engine.put(victim.key, EMPTY_BYTES, revision, 0, 0, sub, FLAG_TOMBSTONE, 0n, 0);
     this.versions.invalidate(victim.key);
+    this.counts?.changed(victim.key, -1, revision);
     if (victim.expiresAtMs !== 0) this.moveExpiryRow(victim.key, victim.expiresAtMs, 0, sub);
     if (victim.lease !== 0n) this.moveLeaseRow(victim.key, victim.lease, 0n, sub);
     if (this.onEvents === undefined || !this.isWatched(victim.key)) return;
@@ -186,9 +196,10 @@ export class KeyWriter {
     this.onEvents?.(this.revision, events);
   }
 
-  /** Discards the events of an aborted command. */
-  discardEvents(): void {
+  /** Discards the unpublished events and the counts, after an aborted command or a restore. */
+  reset(): void {
     this.events = [];
+    this.counts = undefined;
   }
 
   /** Returns a live record's lease ID, or 0n. Stores that predate leases may hold IDs that match no lease. */

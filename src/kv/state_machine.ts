@@ -43,6 +43,7 @@ import type {
 import { leaseIndexLoads, leaseRows } from './model/lease_rows.ts';
 import type { LeasesState } from './model/lease_state.ts';
 import { legacyEntryLimits, MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimits } from './model/limits.ts';
+import { keyWithRevision } from './model/revision_keys.ts';
 import { type QuotaState, QuotaTable } from './quotas.ts';
 import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_collector.ts';
 import { failed, type SessionState, SessionTable } from './sessions.ts';
@@ -116,10 +117,7 @@ export class StateMachine {
       compactRevision: () => this.compactedAt,
     });
     this.leaseCommands = new Leases(options.engine, this.writer, this.leases);
-    this.loads = new LoadPlanner(
-      () => this.writer.needsPrevious || this.quotas.active,
-      (key) => this.writer.skipsRead(key),
-    );
+    this.loads = new LoadPlanner(() => this.writer.needsPrevious || this.quotas.active, this.writer);
     this.auth = new AuthTable((session) => this.sessions.has(session));
   }
 
@@ -176,7 +174,7 @@ export class StateMachine {
       return result;
     } catch (error) {
       this.writer.revision = before;
-      this.writer.discardEvents();
+      this.writer.reset();
       this.entryIndex = 0;
       throw error;
     }
@@ -263,7 +261,7 @@ export class StateMachine {
     this.compactedAt = state.compactRevision;
     this.entryIndex = 0;
     this.writer.timeMs = state.timeMs;
-    this.writer.discardEvents();
+    this.writer.reset();
     this.versionCache.reset();
     this.sessions.restore(state.sessions, state.lastSessionId);
     this.auth.restore(state.auth);
@@ -392,6 +390,8 @@ const INTERNAL_COMMANDS: ReadonlySet<Command['type']> = new Set([
   'quotaCounted',
 ]);
 
+/** More than the commands that can be applied between a command's plan and the command. */
+const MAX_REVISIONS_AHEAD = 2 ** 30;
 const EMPTY_REQUEST: LoadRequest = { keys: [], ranges: [] };
 const NO_RANGES: readonly LoadRange[] = [];
 
@@ -409,15 +409,12 @@ class LoadPlanner {
   /** Maximum number of keys to load per range. */
   private rangeKeyLimit = 0;
   private readonly needsDeletedValues: () => boolean;
-  private readonly skipsRead: (key: Uint8Array) => boolean;
+  private readonly writer: KeyWriter;
 
-  /**
-   * @param needsDeletedValues whether the values of deleted keys are needed even without `prevKv`
-   * @param skipsRead whether a plain put of a key needs no read
-   */
-  constructor(needsDeletedValues: () => boolean, skipsRead: (key: Uint8Array) => boolean) {
+  /** @param needsDeletedValues whether the values of deleted keys are needed even without `prevKv` */
+  constructor(needsDeletedValues: () => boolean, writer: KeyWriter) {
     this.needsDeletedValues = needsDeletedValues;
-    this.skipsRead = skipsRead;
+    this.writer = writer;
   }
 
   /**
@@ -430,9 +427,11 @@ class LoadPlanner {
     switch (command.type) {
       case 'write': {
         const operation = command.operation;
-        if (operation.type === 'delete' && operation.end !== undefined) {
+        const readsRange =
+          operation.type === 'put' ? operation.appendRevision : operation.type === 'delete' && operation.end;
+        if (readsRange) {
           const request: MutableLoadRequest = { keys: [], ranges: [], older: [] };
-          this.addDelete(operation, request);
+          this.addOperations([operation], request);
           return request;
         }
         if (operation.type === 'put' && this.readsNothing(operation)) return EMPTY_REQUEST;
@@ -481,7 +480,8 @@ class LoadPlanner {
           this.addDelete(operation, request);
           break;
         case 'put':
-          if (!this.readsNothing(operation)) request.keys.push(operation.key);
+          if (operation.appendRevision) request.ranges.push(this.comingKeys(operation.key));
+          else if (!this.readsNothing(operation)) request.keys.push(operation.key);
           break;
         default:
           request.keys.push(operation.key);
@@ -489,8 +489,15 @@ class LoadPlanner {
     }
   }
 
+  /** The keys that a put with `appendRevision` may get. One exists only if somebody wrote it by hand. */
+  private comingKeys(prefix: Uint8Array): LoadRange {
+    const next = this.writer.revision + 1;
+    const end = keyWithRevision(prefix, next + MAX_REVISIONS_AHEAD);
+    return this.latestRange(keyWithRevision(prefix, next), end, false);
+  }
+
   private readsNothing({ key, lease, prevKv, ignoreValue, ignoreLease }: PutOp): boolean {
-    return !prevKv && !ignoreValue && !ignoreLease && lease === 0n && this.skipsRead(key);
+    return !prevKv && !ignoreValue && !ignoreLease && lease === 0n && this.writer.skipsRead(key);
   }
 
   private addRange(operation: RangeOp, request: MutableLoadRequest): void {

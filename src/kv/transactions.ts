@@ -47,6 +47,7 @@ import {
   recordBytes,
   type StateMachineLimits,
 } from './model/limits.ts';
+import { resolvePut, resolveTxn } from './model/revision_keys.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 import { readRange } from './ranges/txn_ranges.ts';
 import { failed } from './sessions.ts';
@@ -83,6 +84,8 @@ export class Transactions {
 
   /** Executes a single operation outside a transaction. */
   write(operation: WriteCommand['operation'], limits: StateMachineLimits): CommandResult {
+    if (operation.type === 'put' && operation.appendRevision)
+      return this.write(resolvePut(operation, this.writer.revision + 1), limits);
     const refusal = validateOperation(operation);
     if (refusal !== undefined) return this.refuse(refusal);
     if (
@@ -113,6 +116,7 @@ export class Transactions {
   }
 
   txn(txn: TxnBody, limits: StateMachineLimits): CommandResult {
+    if (appendsRevision(txn)) return this.txn(resolveTxn(txn, this.writer.revision + 1), limits);
     const refusal = validateTxn(txn);
     if (refusal !== undefined) return this.refuse(refusal);
     const conflict = findConflict(txn);
@@ -318,6 +322,16 @@ const TXN_TOO_DEEP: Refusal = {
   code: 'TXN_TOO_DEEP',
   message: `transactions may nest ${MAX_TXN_DEPTH} deep`,
 };
+
+function appendsRevision({ success, failure }: TxnBody): boolean {
+  return success.some(isAppending) || failure.some(isAppending);
+}
+
+function isAppending(operation: Operation): boolean {
+  return operation.type === 'txn'
+    ? appendsRevision(operation)
+    : operation.type === 'put' && !!operation.appendRevision;
+}
 
 /** Checks an operation's key and value size. The key limit excludes the keyspace byte. */
 function validateOperation(operation: Exclude<Operation, TxnOp>): Refusal | undefined {

@@ -354,7 +354,7 @@ const WRITE_BUDGET_EXCEEDED: Refusal = {
   message: `deletes of ranges, touches and puts that keep their value may write ${MAX_WRITE_AMPLIFICATION_BYTES} bytes within one entry of the log`,
 };
 
-function tooManyDeletes(limits: StateMachineLimits): Refusal {
+export function tooManyDeletes(limits: Pick<StateMachineLimits, 'maxDeleteRangeKeys'>): Refusal {
   return {
     code: 'REQUEST_TOO_LARGE',
     message: `the deletes of ranges may remove ${limits.maxDeleteRangeKeys} keys, there are more`,

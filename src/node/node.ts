@@ -180,7 +180,7 @@ export class KvorumNode {
     const gate = new AuthGate(stateMachine.auth, clock);
     const keyReads = new KeyReads(replica, {
       gate,
-      expireKeys: () => this.#duties.expireKeys(),
+      expiry: this.#duties.keyExpiry,
       stallCount: () => this.#stallCount,
     });
     const submitter = new CommandSubmitter(replica, {
@@ -188,6 +188,7 @@ export class KvorumNode {
       gate,
       features,
       space,
+      expiry: this.#duties.keyExpiry,
       barrier: keyReads.barrier,
     });
     const maintenance = new MaintenanceService(replica, { rpc, forwarding, submitter });
@@ -323,9 +324,14 @@ export class KvorumNode {
     return waiters.until(() => applier.appliedTerm === raft.term, deadlineMs, error);
   }
 
-  /** Removes expired keys and leases now, for short-lived programs. REQUIRES: this node leads. */
-  whenExpired(): Promise<void> {
-    return this.#duties.expireAll(this.#replica.raft.term);
+  /** Removes expired leases, and begins to remove expired keys. REQUIRES: this node leads. */
+  beginExpiry(): Promise<void> {
+    return this.#duties.beginExpiry(this.#replica.raft.term);
+  }
+
+  /** As `ExpiryBacklog.backlog`. */
+  get expiryBacklog(): Promise<void> | undefined {
+    return this.#duties.keyExpiry.backlog;
   }
 
   #sweep(): void {

@@ -15,6 +15,7 @@ import type {
   WriteId,
 } from '../../src/kv/model/command.ts';
 import { RangeCollector, scansReverse } from '../../src/kv/ranges/range_collector.ts';
+import { RangeCounts } from '../../src/kv/ranges/range_counts.ts';
 import { readRangePage } from '../../src/node/calls/reads/range_reads.ts';
 import type {
   CallOptions,
@@ -56,6 +57,8 @@ interface Watcher {
 const text = (bytes: Uint8Array) => Buffer.from(bytes).toString('latin1');
 
 export class FakeStore {
+  /** Follows no writes, so a test must not count a thousand keys twice. */
+  readonly rangeCounts = new RangeCounts();
   clusterId = '12345678901234567890';
   revision = 0;
   leader = 1;

@@ -97,6 +97,19 @@ test('a value from standard input arrives and leaves byte for byte, text or not'
   assert.is(await succeeds(['get', 'empty']), '');
 });
 
+test('put appends the revision to the key, or keeps its expiry, when asked to', async () => {
+  const put = ['put', 'journal/', 'a', '--append-revision', '--ttl', '1h', '--json'];
+  const { key, revision } = JSON.parse(await succeeds(put));
+  assert.is(key, `journal/${String(revision).padStart(16, '0')}`);
+  const entry = async () => JSON.parse(await succeeds(['get', key, '--json']));
+  const { expiresAtMs } = await entry();
+  assert.ok(expiresAtMs > 0);
+  await succeeds(['put', key, 'b', '--keep-ttl']);
+  const kept = await entry();
+  assert.equal([kept.value, kept.expiresAtMs], ['b', expiresAtMs]);
+  await succeeds(['del', key]);
+});
+
 test('a key put with --ttl expires', async () => {
   await succeeds(['put', 'session', 'alice', '--ttl', '700']);
   const expired = await eventually('the key to expire', async () => {

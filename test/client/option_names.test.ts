@@ -51,7 +51,7 @@ const REJECTED_CASES: readonly [call: (loose: Loose) => unknown, says: string][]
   [(s) => s.put('a', 'x', { TTLms: 5 }), 'put knows no TTLms: ttlMs is meant'],
   [
     (s) => s.put('a', 'x', 1_000),
-    'put takes an object with ttlMs, keepTtl, lease, signal, timeoutMs; this is a number',
+    'put takes an object with ttlMs, keepTtl, appendRevision, lease, signal, timeoutMs; this is a number',
   ],
   [(s) => s.batch([{ type: 'put', key: 'a', value: 'x', ttl: 5 }]), 'knows no ttl'],
   [(s) => s.touch('user/1', 5), 'touch takes an object'],

@@ -12,7 +12,7 @@ import type { Compare, Operation, PlainCommand, RangeOp, TxnOp } from '../../src
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { LIMITS, NO_ID } from './commands.ts';
+import { LIMITS, NO_ID, put } from './commands.ts';
 
 // A small key space makes range bounds coincide often.
 const shortKey = fc.uint8Array({ min: 0, max: 2, maxLength: 3 }).map((tail) => Uint8Array.of(1, ...tail));
@@ -173,6 +173,24 @@ test('a transaction is allowed exactly when each key that it could read or write
     { numRuns: 2_000 },
   );
   assert.ok(allowed > 20, `${allowed} were allowed`);
+});
+
+test('a put that appends its revision needs the right to every key that it could get', () => {
+  const stored = (name: string) => Uint8Array.of(1, ...bytes(name));
+  const refusalWith = (key: string, end?: string) => {
+    const auth = new AuthTable(() => false);
+    const grant = { kind: 'write', key: stored(key), end: end === undefined ? end : stored(end) } as const;
+    auth.apply({ type: 'userAdd', user: 'u', passwordHash: bytes('h') }, LIMITS);
+    auth.apply({ type: 'roleAdd', role: 'r' }, LIMITS);
+    auth.apply({ type: 'userGrantRole', user: 'u', role: 'r' }, LIMITS);
+    auth.apply({ type: 'roleGrant', role: 'r', grant }, LIMITS);
+    const operation = { ...put('', ''), key: stored('log/'), appendRevision: true } as const;
+    return checkCommandAccess(auth, 'u', { type: 'write', id: NO_ID, operation }, () => [])?.code;
+  };
+  assert.equal(
+    [refusalWith('log/', 'log0'), refusalWith('log/'), refusalWith('log/', 'log/1')],
+    [undefined, 'PERMISSION_DENIED', 'PERMISSION_DENIED'],
+  );
 });
 
 test.run();

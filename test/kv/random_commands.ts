@@ -17,6 +17,7 @@ const ignoreFlags = fc.constantFrom<Partial<PutOp>>(
   { ignoreValue: true },
   { ignoreLease: true },
   { keepTtl: true },
+  { appendRevision: true },
 );
 const leaseId = fc.constantFrom(0n, 0n, 0n, 7n, 7n, 8n, 6n);
 const putOp = fc

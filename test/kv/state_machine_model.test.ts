@@ -23,7 +23,7 @@ import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_co
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { keyName, NO_ID, Store, type summarizeRecord } from './commands.ts';
+import { key, keyName, NO_ID, Store, type summarizeRecord } from './commands.ts';
 import { anyCommand, NAMES } from './random_commands.ts';
 
 interface Item {
@@ -54,7 +54,8 @@ class Model {
   }
 
   /** Applies a command and returns its revision and results as text, in the format of `formatResult`. */
-  apply(command: Command, timeMs: number): string {
+  apply(sent: Command, timeMs: number): string {
+    const command = withFinalKeys(sent, this.revision + 1);
     this.timeMs = Math.max(this.timeMs, timeMs);
     if (command.type === 'compact') {
       if (command.revision > this.revision) return 'failed FUTURE_REVISION';
@@ -198,6 +199,23 @@ class Model {
   }
 }
 
+/** Spells out the key of every put that appends its revision. */
+function withFinalKeys<T extends Command | Operation>(one: T, revision: number): T {
+  if (one.type === 'write') return { ...one, operation: withFinalKeys(one.operation, revision) };
+  if (one.type === 'put' && one.appendRevision)
+    return { ...one, key: key(keyName(one.key) + `${10 ** 6 + revision}`.slice(1).padStart(16, '0')) };
+  if (one.type !== 'txn') return one;
+  const [success, failure] = [one.success, one.failure].map((branch) =>
+    branch.map((operation) => withFinalKeys(operation, revision)),
+  );
+  return { ...one, success, failure };
+}
+
+function putNames(operation: Operation): string[] {
+  if (operation.type === 'txn') return [...operation.success, ...operation.failure].flatMap(putNames);
+  return operation.type === 'put' ? [keyName(operation.key)] : [];
+}
+
 function matchesCompare(one: Compare, item: Item | undefined): boolean {
   if (one.target === 'value' && item === undefined) return false;
   const left = {
@@ -269,7 +287,7 @@ function hasWriteConflict(operations: readonly Operation[]): boolean {
     )
   )
     return true;
-  return NAMES.some((name) => {
+  return [...NAMES, ...operations.flatMap(putNames)].some((name) => {
     const writes = operations.map((operation) => kindsOfWrite(operation, name));
     return writes.some((a, at) =>
       writes.slice(at + 1).some((b) => a.size > 0 && b.size > 0 && (a.has('put') || b.has('put'))),

@@ -664,6 +664,17 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: 'this.plan.sums[this.nextSum++]', replace: 'this.plan.sums[0]' }],
   },
   {
+    name: 'key-ends-in-the-revision-before',
+    seed: 1,
+    what: 'A transaction appends the revision before its own to a key.',
+    file: 'src/kv/transactions.js',
+    by: ['counter'],
+    settings: { kinds: ['crash'], parts: ['counters'] },
+    edits: [
+      { find: 'resolveTxn(txn, this.writer.revision + 1)', replace: 'resolveTxn(txn, this.writer.revision)' },
+    ],
+  },
+  {
     name: 'put-into-a-dead-range',
     seed: 19,
     what: 'A range that a scan found deleted stays so after a put into it: later scans miss the key.',

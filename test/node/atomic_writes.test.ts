@@ -1,12 +1,13 @@
 /** Tests increments and `keepTtl` on whole nodes: one write each, in call order, only after an upgrade. */
 import * as assert from 'uvu/assert';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { sleep } from '../waiting.ts';
-import { type ClusterLab, type LabNode, putWithRetry, withLab } from './cluster_lab.ts';
+import { type ClusterLab, LAB_CONFIG, type LabNode, putWithRetry, withLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -37,6 +38,39 @@ test('increments of one counter at three nodes take one command each', () =>
       Array.from({ length: 60 }, (_, i) => i + 1),
     );
     assert.is(proposals.committed - before, 60);
+  }));
+
+test('keys that end in their revision sort in the order of the writes, from any node', () =>
+  withLab(3, async (lab) => {
+    await lab.leader();
+    const stores = [...lab.nodes.values()].map(({ store }) => store.withTextKeys());
+    const written = await Promise.all(
+      Array.from({ length: 30 }, (_, i) => stores[i % 3]!.put('log/', `${i}`, { appendRevision: true })),
+    );
+    const { entries } = await stores[0]!.range({ prefix: 'log/' });
+    assert.equal(
+      entries.map(({ key, value }) => `${key} ${text(value)}`),
+      written.map(({ revision }, i) => `log/${String(revision).padStart(16, '0')} ${i}`).sort(),
+    );
+  }));
+
+test('a put that appends its revision is refused if the final key is too long, or is written twice', () =>
+  withLab(1, async (lab) => {
+    const { store } = await lab.leader();
+    const put = { type: 'put', key: 'log/', value: '', appendRevision: true } as const;
+    const { maxKeyBytes } = parseConfig(LAB_CONFIG).limits;
+    await store.put('k'.repeat(maxKeyBytes - 16), '', { appendRevision: true });
+    assert.is(
+      await codeOf(store.put('k'.repeat(maxKeyBytes - 15), '', { appendRevision: true })),
+      'KEY_TOO_LARGE',
+    );
+    assert.is(await codeOf(store.txn({ then: [put, put] })), 'DUPLICATE_KEY');
+    assert.is(
+      await codeOf(store.txn({ then: [put, { type: 'deleteRange', prefix: 'log/' }] })),
+      'DUPLICATE_KEY',
+    );
+    assert.is(await codeOf(store.txn({ then: [{ ...put, ignoreLease: true }] })), 'INVALID_ARGUMENT');
+    assert.is(await store.count(), 1);
   }));
 
 test('a fixed window ends with its first TTL, and the next one begins at 1', () =>

@@ -54,11 +54,11 @@ const putOp = fc
     prevKv: fc.boolean(),
     ignoreValue: fc.boolean(),
     ignoreLease: fc.boolean(),
-    keepTtl: fc.boolean(),
+    variant: fc.constantFrom({}, { keepTtl: true } as const, { appendRevision: true } as const),
   })
-  .map(({ keepTtl, ...put }) => ({
+  .map(({ variant, ...put }) => ({
     ...put,
-    ...(keepTtl && { keepTtl }),
+    ...variant,
     value: put.ignoreValue ? new Uint8Array(0) : put.value,
     lease: put.ignoreLease ? 0n : put.lease,
   }));

@@ -1,8 +1,10 @@
 /** `kvorum put get del watch`: reading and writing data from the command line. */
+
 import type { Command } from 'commander';
 import type { Store, WatchOptions } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { revisionSuffix } from '../../kv/model/revision_keys.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { standardInput } from '../terminal/input.ts';
 import {
@@ -23,6 +25,13 @@ interface DeleteFlags {
   readonly all?: boolean;
 }
 
+interface PutFlags {
+  readonly ttl?: string;
+  readonly keepTtl?: true;
+  readonly appendRevision?: true;
+  readonly lease?: string;
+}
+
 export function addDataCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
 
@@ -33,20 +42,26 @@ export function addDataCommands(program: Command): void {
     .argument('<key>')
     .argument('<value>')
     .option('--ttl <time>', 'let the key expire: 5s, 10m, 2h; a bare number is milliseconds')
+    .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
+    .option('--append-revision', 'append the revision of the write to the key, as 16 digits')
     .option('--lease <id>', 'let the key go with a lease (kvorum lease grant)')
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum put colour blue\n  kvorum put session/42 alice --ttl 30s\n  kvorum put logo - < logo.png',
     )
-    .action((key: string, value: string, flags: { ttl?: string; lease?: string }) =>
+    .action((key: string, value: string, flags: PutFlags) =>
       withStore(globals(), async (store) => {
         const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
         const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
         const data = value === '-' ? await standardInput() : value;
-        const { revision } = await store.put(parseKeyArgument(key), data, { ttlMs, lease });
-        if (globals().json) printJson({ key, revision });
+        const { keepTtl, appendRevision } = flags;
+        const options = { ttlMs, lease, keepTtl, appendRevision };
+        const { revision } = await store.put(parseKeyArgument(key), data, options);
+        const written = appendRevision ? key + revisionSuffix(revision) : key;
+        if (globals().json) printJson({ key: written, revision });
         else print(`OK revision ${revision}`);
-        if (flags.ttl !== undefined && ttlMs !== undefined) reportTtl('expires in', ttlMs, flags.ttl);
+        if (flags.ttl !== undefined && ttlMs !== undefined)
+          reportTtl(keepTtl ? 'if the key is new, it expires in' : 'expires in', ttlMs, flags.ttl);
       }),
     );
 

@@ -12,7 +12,7 @@
  *                | 'touch' KEY MILLISECONDS
  *                | 'increment' KEY ['by=N'] expiry*
  *                | 'txn' ('if' CONDITION)* ('then' OPERATION)* ('else' OPERATION)*
- *     change    := 'prev' | 'keep-lease' | expiry
+ *     change    := 'prev' | 'keep-lease' | 'append-revision' | expiry
  *     expiry    := 'ttl=MILLISECONDS' | 'keep-ttl'
  *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET'
  *                | ('limit' | 'revision' | 'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
@@ -58,7 +58,8 @@ export function addTxn(program: Command): void {
 Conditions   'value KEY = VALUE'  'version KEY > N'  'create KEY = N'  'mod KEY = N'  'lease KEY = ID'  'exists KEY'  'missing KEY'   (= != < >)
              'prefix PREFIX' or 'range KEY END' in place of KEY: true for each of these keys
              ID is decimal; write 0x before the hexadecimal id that kvorum lease prints
-Operations   'put KEY VALUE'  'keep KEY' (a put that keeps the value); with: prev, keep-lease, ttl=MILLISECONDS, keep-ttl
+Operations   'put KEY VALUE'  'keep KEY' (a put that keeps the value); with: prev, keep-lease, ttl=MILLISECONDS, keep-ttl,
+             append-revision (the key ends in the revision of the write)
              'increment KEY'; with: by=N, ttl=MILLISECONDS, keep-ttl (the ttl applies only to a new key)
              'get KEY'  'touch KEY MILLISECONDS'  'del KEY'  'del-prefix PREFIX'  'del-range KEY END'; with: prev
              'get-prefix PREFIX'  'get-range KEY END'; with: limit=N, keys, count, counted, descend, sort=key|version|create|mod|value,
@@ -282,6 +283,7 @@ interface PutFlags {
   ignoreLease?: true;
   ttlMs?: number;
   keepTtl?: true;
+  appendRevision?: true;
 }
 
 function parsePutOptions(words: readonly string[], syntaxError: () => KvError): PutFlags {
@@ -290,6 +292,7 @@ function parsePutOptions(words: readonly string[], syntaxError: () => KvError): 
     if (word === 'prev') parsed.prevKv = true;
     else if (word === 'keep-lease') parsed.ignoreLease = true;
     else if (word === 'keep-ttl') parsed.keepTtl = true;
+    else if (word === 'append-revision') parsed.appendRevision = true;
     else if (word.startsWith('ttl=')) parsed.ttlMs = parseDurationMs('ttl', word.slice(4));
     else throw syntaxError();
   }
@@ -299,8 +302,8 @@ function parsePutOptions(words: readonly string[], syntaxError: () => KvError): 
 function parseIncrementOptions(words: readonly string[], syntaxError: () => KvError): IncrementFields {
   const amount = words.find((word) => /^by=[+-]?\d+$/.test(word));
   const others = words.filter((word) => word !== amount);
-  const { prevKv, ignoreLease, ...expiry } = parsePutOptions(others, syntaxError);
-  if (prevKv || ignoreLease) throw syntaxError();
+  const { prevKv, ignoreLease, appendRevision, ...expiry } = parsePutOptions(others, syntaxError);
+  if (prevKv || ignoreLease || appendRevision) throw syntaxError();
   return amount === undefined ? expiry : { ...expiry, by: Number(amount.slice(3)) };
 }
 

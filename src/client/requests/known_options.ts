@@ -229,6 +229,7 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
      lifetime duration seconds milliseconds remainingMs`,
   ],
   ['keepTtl keepExpiry', 'put and increment take keepTtl'],
+  ['appendRevision sequential', 'put takes appendRevision'],
   ['persist', 'a put without ttlMs ends the expiry; touch changes it alone'],
   ['lease leaseId session sessionId'],
   ['timeoutMs wait timeout timeoutSeconds deadline waitMs waitTime maxWait acquireTimeout block blocking'],

@@ -176,7 +176,10 @@ function batchOperation<In>(
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, VALUE_TOO_LARGE */
 export function putOperation<In>(
-  input: { readonly key: Key; readonly value: In } & Pick<PutOptions, 'ttlMs' | 'keepTtl' | 'lease'>,
+  input: { readonly key: Key; readonly value: In } & Pick<
+    PutOptions,
+    'ttlMs' | 'keepTtl' | 'appendRevision' | 'lease'
+  >,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
@@ -194,6 +197,8 @@ export function putOperation<In>(
     ignoreValue: false,
     ignoreLease: false,
   } as const;
+  // A key that ends in its revision is new, so it has no expiry to keep.
+  if (input.appendRevision) return { ...put, appendRevision: true };
   return input.keepTtl ? { ...put, keepTtl: true } : put;
 }
 

@@ -84,7 +84,13 @@ const INCREMENT = { by: ANY, ttlMs: ANY, keepTtl: FLAG };
 
 export const OPTIONS = {
   get: new KnownOptions<ReadCallOptions>('get', READ),
-  put: new KnownOptions<PutOptions>('put', { ttlMs: ANY, keepTtl: FLAG, lease: ANY, ...CALL }),
+  put: new KnownOptions<PutOptions>('put', {
+    ttlMs: ANY,
+    keepTtl: FLAG,
+    appendRevision: FLAG,
+    lease: ANY,
+    ...CALL,
+  }),
   delete: callOptions('delete'),
   deleteRange: new KnownOptions<KeySelection & CallOptions>('deleteRange', { ...SELECTION, ...CALL }),
   touch: new KnownOptions('touch', { ttlMs: ANY, ...CALL }),
@@ -127,7 +133,7 @@ function byType(label: string, tables: Readonly<Record<string, object>>): Readon
 
 const TXN: Rules<TxnRequest & { type: 'txn' }> = { compare: ANY, then: ANY, else: ANY, type: oneOf('txn') };
 const KEYED = { type: ANY, key: ANY };
-const PUT = { ...KEYED, value: ANY, ttlMs: ANY, keepTtl: FLAG, lease: ANY };
+const PUT = { ...KEYED, value: ANY, ttlMs: ANY, keepTtl: FLAG, appendRevision: FLAG, lease: ANY };
 
 export const TXN_REQUEST = new KnownOptions('txn', TXN);
 export const COMPARE = new KnownOptions<Merged<TxnCompare>>('a comparison', {

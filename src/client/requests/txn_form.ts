@@ -110,13 +110,22 @@ function txnPut<In>(
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
-  const { key, prevKv = false, ignoreLease = false, ttlMs, keepTtl, lease } = operation;
+  const { key, prevKv = false, ignoreLease = false, ttlMs, keepTtl, appendRevision, lease } = operation;
   if (ignoreLease && lease !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'a put either has a lease or keeps the one that is there');
   if (operation.ignoreValue && operation.value !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'a put either has a value or keeps the one that is there');
+  if (appendRevision && (ignoreLease || operation.ignoreValue))
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'appendRevision creates a key, which has no value or lease to keep',
+    );
   if (!operation.ignoreValue) {
-    const put = putOperation({ key, value: operation.value, ttlMs, keepTtl, lease }, form, limits);
+    const put = putOperation(
+      { key, value: operation.value, ttlMs, keepTtl, appendRevision, lease },
+      form,
+      limits,
+    );
     return prevKv || ignoreLease ? { ...put, prevKv, ignoreLease } : put;
   }
   return {

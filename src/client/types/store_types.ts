@@ -38,6 +38,8 @@ export interface PutOptions extends CallOptions {
   readonly ttlMs?: number | undefined;
   /** An existing key keeps its expiry, or its lack of one. `ttlMs` then applies only to a new key. */
   readonly keepTtl?: boolean | undefined;
+  /** Appends the write's revision to the key as 16 decimal digits, so that keys sort in write order. */
+  readonly appendRevision?: boolean | undefined;
   /** The key is deleted when this lease ends. */
   readonly lease?: bigint | undefined;
 }
@@ -164,6 +166,7 @@ export type BatchOperation<V = Value> =
       readonly value: V;
       readonly ttlMs?: number | undefined;
       readonly keepTtl?: boolean | undefined;
+      readonly appendRevision?: boolean | undefined;
       readonly lease?: bigint | undefined;
     }
   | { readonly type: 'delete'; readonly key: Key };
@@ -177,6 +180,8 @@ interface TxnPut {
   readonly ttlMs?: number | undefined;
   /** As in `PutOptions`. */
   readonly keepTtl?: boolean | undefined;
+  /** As in `PutOptions`. */
+  readonly appendRevision?: boolean | undefined;
   /** The key is deleted when this lease ends. Cannot be combined with `ignoreLease`. */
   readonly lease?: bigint | undefined;
   /** Keep the lease that the key is attached to. */

@@ -3,6 +3,7 @@
  *
  * - Compares, ranges and `prevKv` need read permission.
  * - Puts, touches and deletes need write permission. An increment needs both.
+ * - A put that appends its revision needs them for every key that it could get.
  * - Attaching a key to a lease or revoking a lease needs write permission on all its keys, because ending the
  *   lease deletes them.
  * - Commands on users, roles or the whole store need the root role. A command authorized by an admin action
@@ -14,6 +15,7 @@
  */
 
 import type { Compare, Operation, PlainCommand, Refusal, TxnBody, WriteId } from '../model/command.ts';
+import { keyWithRevision } from '../model/revision_keys.ts';
 import type { AuthTable, KeysOrRange, UserPermissions } from './auth.ts';
 
 /** Returns the keys attached to a lease. An unknown lease has none. */
@@ -106,12 +108,16 @@ class CommandCheck {
 
   private operation(operation: Operation): Refusal | undefined {
     switch (operation.type) {
-      case 'put':
+      case 'put': {
+        const { appendRevision, prevKv, lease } = operation;
+        const key = appendRevision ? keyWithRevision(operation.key, 0) : operation.key;
+        const end = appendRevision ? keyWithRevision(operation.key, Number.MAX_SAFE_INTEGER) : undefined;
         return (
-          this.write(operation.key, undefined) ??
-          (operation.prevKv ? this.read(operation.key, undefined) : undefined) ??
-          (operation.lease === 0n ? undefined : this.lease(operation.lease))
+          this.write(key, end) ??
+          (prevKv ? this.read(key, end) : undefined) ??
+          (lease === 0n ? undefined : this.lease(lease))
         );
+      }
       case 'delete':
         return (
           this.write(operation.key, operation.end) ??

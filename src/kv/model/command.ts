@@ -44,6 +44,8 @@ export interface PutOp {
   readonly ignoreLease: boolean;
   /** An existing key keeps its expiry, or its lack of one. `ttlMs` then applies only to a new key. */
   readonly keepTtl?: true;
+  /** `key` is a prefix, to which the write's revision is appended (revision_keys.ts). Excludes `keepTtl`. */
+  readonly appendRevision?: true;
 }
 /** Adds to a counter (counters.ts). The key keeps its lease. */
 export interface IncrementOp {

@@ -37,6 +37,8 @@ export class RangeCollector {
   private buffered: StoredRecord[] = [];
   private bufferedBytes = 0;
   private seen = 0;
+  /** The number of keys in the range, if it is known without reading them. */
+  total: number | undefined = undefined;
   /** Number of records that passed the filters, whether buffered or not. */
   private passed = 0;
   /** Cutoff while sorting: only records that sort before this one can be in the result. */
@@ -59,7 +61,7 @@ export class RangeCollector {
 
   /** True once further records cannot change the result. */
   get done(): boolean {
-    return this.countsOnly && !this.selection.counted && !this.selection.countOnly;
+    return this.countsOnly && (this.total !== undefined || !isCounted(this.selection));
   }
 
   /** True once further records affect only the count. */
@@ -113,7 +115,7 @@ export class RangeCollector {
       for (let at = 0; at < records.length; at++) records[at] = copyWithoutValue(records[at] as StoredRecord);
     }
     const more = this.passed > Math.min(limit, records.length);
-    return { records, more, count: selection.counted || selection.countOnly ? this.seen : records.length };
+    return { records, more, count: isCounted(selection) ? (this.total ?? this.seen) : records.length };
   }
 
   private append(record: StoredRecord, isOwned: boolean): void {
@@ -180,10 +182,15 @@ export function scansReverse(selection: RangeSelection): boolean {
   return selection.sortTarget === 'key' && selection.sortOrder === 'descend';
 }
 
+/** Whether the result counts every key of the range. */
+export function isCounted({ counted, countOnly }: RangeSelection): boolean {
+  return counted || countOnly;
+}
+
 /** Whether the whole range must be scanned, regardless of the limit. */
 export function needsFullScan(selection: RangeSelection): boolean {
-  const { sortTarget, sortOrder, limit, counted, countOnly } = selection;
-  if (limit === 0 || counted || countOnly) return true;
+  const { sortTarget, sortOrder, limit } = selection;
+  if (limit === 0 || isCounted(selection)) return true;
   return (sortTarget !== 'key' && sortOrder !== 'none') || hasFilter(selection);
 }
 

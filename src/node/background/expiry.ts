@@ -25,6 +25,14 @@ export interface KeyExpiryOptions {
   readonly warn: (message: string, error: unknown) => void;
 }
 
+/** The keys that expired while an embedded store was closed, and that `open` did not wait for. */
+export interface ExpiryBacklog {
+  /** Resolves when they are deleted. Undefined if there are none. */
+  readonly backlog: Promise<void> | undefined;
+  /** Deletes those of the keys that have expired, ahead of the rest. Resolves even if that fails. */
+  expireIfDue(keys: readonly Uint8Array[]): Promise<void>;
+}
+
 /**
  * Proposes the deletion of expired keys while this node is leader.
  *
@@ -33,8 +41,10 @@ export interface KeyExpiryOptions {
  * - Keys that apply skips, because they were rewritten or the clock went backwards, are rechecked in the next
  *   round.
  */
-export class KeyExpiry {
+export class KeyExpiry implements ExpiryBacklog {
+  backlog: Promise<void> | undefined;
   readonly #options: KeyExpiryOptions;
+  #onFullBatch: (() => void) | undefined;
   #round: Promise<void> | undefined;
   /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
   #expiredBeforeMs = 0;
@@ -46,7 +56,7 @@ export class KeyExpiry {
   /** Starts a round or joins the running one. Resolves when it ends, even if some keys were not deleted. */
   run(): Promise<void> {
     this.#round ??= this.#expire()
-      .catch((error: unknown) => this.#options.warn('keys could not be expired; trying again', error))
+      .catch(this.#warn)
       .finally(() => {
         this.#round = undefined;
       });
@@ -60,11 +70,40 @@ export class KeyExpiry {
     await this.run();
   }
 
+  /** Like `expireAllDue`, but resolves after the first batch. The rest becomes the `backlog`. */
+  expireFirstBatch(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#onFullBatch = resolve;
+      this.backlog = this.expireAllDue().then(() => {
+        this.backlog = undefined;
+        resolve();
+      });
+    });
+  }
+
+  expireIfDue(keys: readonly Uint8Array[]): Promise<void> {
+    return this.#expireKeys(keys).catch(this.#warn);
+  }
+
+  readonly #warn = (error: unknown): void =>
+    this.#options.warn('keys could not be expired; trying again', error);
+
+  async #expireKeys(keys: readonly Uint8Array[]): Promise<void> {
+    const { engine, stateMachine, storeClock, propose } = this.#options;
+    const due: Uint8Array[] = [];
+    for (const key of keys) {
+      const { expiresAtMs = 0 } = (await engine.get(key, stateMachine.revision)) ?? {};
+      if (expiresAtMs !== 0 && expiresAtMs <= storeClock.nowMs()) due.push(key);
+    }
+    for (let at = 0; at < due.length; at += MAX_EXPIRED_PER_COMMAND)
+      await propose(encodeCommand({ type: 'expire', keys: due.slice(at, at + MAX_EXPIRED_PER_COMMAND) }));
+  }
+
   async #expire(): Promise<void> {
     // The CORRUPT alarm would reject every expire command.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     const nowMs = this.#options.storeClock.nowMs();
-    for (let more = true; more; ) more = await this.#expireBatch(nowMs);
+    while (await this.#expireBatch(nowMs)) this.#onFullBatch?.();
   }
 
   /** Returns the readable keys. Corrupt keys stay in the store and may be retried after a restart. */

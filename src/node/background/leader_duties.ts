@@ -36,13 +36,13 @@ export interface LeaderDutiesOptions extends LeaseExpiryOptions {
 
 export class LeaderDuties {
   readonly #options: LeaderDutiesOptions;
-  readonly #keys: KeyExpiry;
+  readonly keyExpiry: KeyExpiry;
   readonly #leases: LeaseExpiry;
   #compacting = false;
   #lowSpaceSinceMs: number | undefined;
   constructor(options: LeaderDutiesOptions) {
     this.#options = options;
-    this.#keys = new KeyExpiry(options);
+    this.keyExpiry = new KeyExpiry(options);
     this.#leases = new LeaseExpiry(options);
   }
 
@@ -51,7 +51,7 @@ export class LeaderDuties {
     // The CORRUPT alarm would reject all of these commands.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     void this.#leases.run(term);
-    void this.#keys.run();
+    void this.keyExpiry.run();
     const target = this.#compactTarget();
     if (target > 0 && !this.#compacting) {
       this.#compacting = true;
@@ -70,17 +70,12 @@ export class LeaderDuties {
     }
   }
 
-  /** Resolves once all expired keys that can be deleted are deleted. */
-  expireKeys(): Promise<void> {
-    return this.#keys.expireAllDue();
-  }
-
   /**
-   * Like `expireKeys`, but also expires leases and their keys.
+   * Deletes the expired leases with their keys, and the first batch of expired keys.
    * REQUIRES: this node is leader in `term`.
    */
-  async expireAll(term: number): Promise<void> {
-    await Promise.all([this.#keys.expireAllDue(), this.#leases.run(term)]);
+  async beginExpiry(term: number): Promise<void> {
+    await Promise.all([this.keyExpiry.expireFirstBatch(), this.#leases.run(term)]);
   }
 
   #compactTarget(): number {

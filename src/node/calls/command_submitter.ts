@@ -17,6 +17,7 @@ import { maxCommandItems } from '../../wire/bytes/request_size.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
+import type { ExpiryBacklog } from '../background/expiry.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
 import type { Replica } from '../replication/replica.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
@@ -24,6 +25,7 @@ import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
+import { mayDeleteTooMany, preflight } from './preflight.ts';
 
 /** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
 const SPACE_REPLY_MS = 250;
@@ -35,6 +37,7 @@ interface CommandSubmitterOptions {
   /** Resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
   readonly space: Pick<ClusterSpace, 'isShort' | 'isFull'>;
+  readonly expiry: ExpiryBacklog;
 }
 
 /** A command's bytes and its decoded form, so that the leader decodes it once. */
@@ -216,27 +219,39 @@ export class CommandSubmitter {
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, this.#fixDeadline(submission), call);
     if (this.#options.space.isFull) assertCannotGrowStore(decoded);
-    const preflight = this.#replica.isSingleNode()
-      ? engine.checkReadable(stateMachine.reads(decoded))
-      : undefined;
-    if (preflight !== undefined || this.#lastPreflight !== undefined)
-      return this.#proposeAfter(preflight, submission);
+    let reading: Promise<void> | undefined;
+    if (this.#replica.isSingleNode()) {
+      const reads = stateMachine.reads(decoded);
+      const mayWait =
+        this.#options.expiry.backlog !== undefined ||
+        (reads.ranges.length > 0 && mayDeleteTooMany(this.#replica, decoded));
+      reading = mayWait ? this.#preflightInTurn(bytes) : engine.checkReadable(reads);
+    }
+    if (reading !== undefined || this.#lastPreflight !== undefined)
+      return this.#proposeAfter(reading, submission);
     return writer.propose(bytes, deadlineMs, call, decoded);
+  }
+
+  async #preflightInTurn(bytes: Uint8Array): Promise<void> {
+    const command = decodeCommand(new Uint8Array(bytes));
+    await this.#lastPreflight;
+    await preflight(this.#replica, this.#options.expiry, command);
   }
 
   /**
    * Waits for this write's preflight reads and those of earlier writes, which keeps the order of the calls.
    */
-  #proposeAfter(preflight: Promise<void> | undefined, submission: Submission): Promise<CommandResult> {
+  #proposeAfter(reading: Promise<void> | undefined, submission: Submission): Promise<CommandResult> {
     const { bytes, call } = submission;
-    const deadlineMs = this.#fixDeadline(submission);
+    // The wait for a backlog is part of opening the store, and does not count against the write.
+    if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
     const copy = new Uint8Array(bytes);
-    const turn = Promise.allSettled([preflight, this.#lastPreflight]);
+    const turn = Promise.allSettled([reading, this.#lastPreflight]);
     this.#lastPreflight = turn;
     return turn.then(([own]) => {
       if (this.#lastPreflight === turn) this.#lastPreflight = undefined;
       if (own.status === 'rejected') throw own.reason;
-      return this.#replica.readyLoop.propose(copy, deadlineMs, call);
+      return this.#replica.readyLoop.propose(copy, this.#fixDeadline(submission), call);
     });
   }
 }

@@ -111,7 +111,7 @@ export class KvService implements LocalService {
     this.write = submitter.submit.bind(submitter);
     this.mayAccess = gate.mayAccess;
     this.#members = new MembershipCalls(replica, { forwarding, membership, features, gate, barrier });
-    const ranges = new RangeReads(reads, stateMachine, ports, config.node);
+    const ranges = new RangeReads(reads, stateMachine.writer, ports, config.node);
     this.range = (request, call) => ranges.range(request, call);
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     const authWatches = new AuthWatches(gate, barrier);

@@ -36,7 +36,11 @@ export const FEATURES = {
     isStored: true,
   },
   writeFingerprints: { since: 2, what: 'the check of an Idempotency-Key for reuse', isStored: true },
-  atomicWrites: { since: 2, what: 'an increment in one write, or a write with keepTtl', isStored: true },
+  atomicWrites: {
+    since: 2,
+    what: 'an increment in one write, or a write with keepTtl or appendRevision',
+    isStored: true,
+  },
 } as const satisfies Record<string, FeatureSpec>;
 
 export type Feature = keyof typeof FEATURES;
@@ -50,7 +54,7 @@ export function usesAtomicWrites(command: Command): boolean {
 }
 
 function isAtomicWrite(operation: Operation): boolean {
-  if (operation.type === 'put') return operation.keepTtl === true;
+  if (operation.type === 'put') return operation.keepTtl === true || operation.appendRevision === true;
   if (operation.type === 'txn')
     return operation.success.some(isAtomicWrite) || operation.failure.some(isAtomicWrite);
   return operation.type === 'increment';

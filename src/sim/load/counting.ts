@@ -1,15 +1,17 @@
 /**
- * Workload for counter_check.ts. Clients add one to a few shared counters, alone and in transactions.
+ * Workload for counter_check.ts. Clients add one to a few shared counters, alone and in transactions. A
+ * transaction also appends to a journal whose keys end in their revision, and reads the last key back.
  *
  * Invariant: nothing else writes a key under `COUNTER_PREFIX`.
  */
-import type { Store } from '../../client/types/store_types.ts';
+import type { Store, TxnOperation } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { COUNTER_PREFIX } from '../history/events/observations.ts';
 import type { IncrementSeen } from '../history/guarantees/counter_check.ts';
 
 const COUNTERS = [1, 2, 3].map((number) => `${COUNTER_PREFIX}${number}`);
+const JOURNAL = `${COUNTER_PREFIX}journal/`;
 
 /** Makes one call, and adds its increments to `seen`. */
 export async function countOnce(
@@ -32,18 +34,29 @@ export async function countOnce(
   );
   seen.push(...increments);
   try {
-    const values = await add(store, keys, timeoutMs);
+    const { values, journal } = await add(store, keys, timeoutMs);
     for (const [at, increment] of increments.entries())
-      Object.assign(increment, { answeredMs: nowMs(), outcome: 'ok', value: values[at] });
+      Object.assign(increment, { answeredMs: nowMs(), outcome: 'ok', value: values[at], journal });
   } catch (error) {
     if (!(error instanceof KvError)) throw error;
     if (!error.maybeApplied) for (const increment of increments) increment.outcome = 'fail';
   }
 }
 
-async function add(store: Store, keys: readonly string[], timeoutMs: number): Promise<number[]> {
-  if (keys.length === 1) return [await store.increment(keys[0]!, { timeoutMs })];
-  const then = keys.map((key) => ({ type: 'increment', key }) as const);
-  const { results } = await store.txn({ then }, { timeoutMs });
-  return results.map((result) => (result.type === 'increment' ? result.value : Number.NaN));
+async function add(
+  store: Store,
+  keys: readonly string[],
+  timeoutMs: number,
+): Promise<{ values: number[]; journal?: IncrementSeen['journal'] }> {
+  if (keys.length === 1) return { values: [await store.increment(keys[0]!, { timeoutMs })] };
+  const then: TxnOperation[] = [
+    ...keys.map((key) => ({ type: 'increment', key }) as const),
+    { type: 'put', key: JOURNAL, value: '', appendRevision: true },
+    { type: 'range', prefix: JOURNAL, reverse: true, limit: 1 },
+  ];
+  const { revision, results } = await store.withTextKeys().txn({ then }, { timeoutMs });
+  const last = results.at(-1);
+  const lastKey = (last?.type === 'range' && last.entries[0]?.key) || '';
+  const values = results.map((result) => (result.type === 'increment' ? result.value : Number.NaN));
+  return { values, journal: { revision, lastKey } };
 }

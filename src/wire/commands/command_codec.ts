@@ -22,6 +22,7 @@
  * Invariants: the encoding is canonical. Decoders check counts against the remaining input before allocating.
  * Decoded keys and values are views.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
@@ -35,6 +36,7 @@ import type {
   WriteId,
 } from '../../kv/model/command.ts';
 import { SPACE_USER, USER_SPACE_END } from '../../kv/model/keyspace.ts';
+import { keyWithRevision } from '../../kv/model/revision_keys.ts';
 import { ByteReader, ByteWriter, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
 import { readAuthChange, writeAuthChange } from './auth_codec.ts';
 import {
@@ -432,7 +434,8 @@ function checkOperation(
     checkRange(operation.key, operation.end, limits);
     return;
   }
-  checkKey(operation.key, limits);
+  const appends = operation.type === 'put' && operation.appendRevision;
+  checkKey(appends ? keyWithRevision(operation.key, 0) : operation.key, limits);
   if (operation.type === 'put' && operation.value.length > limits.maxValueBytes) {
     const details = { limit: limits.maxValueBytes, sizeBytes: operation.value.length };
     throw new KvError('VALUE_TOO_LARGE', `a value may have ${limits.maxValueBytes} bytes`, { details });

@@ -16,8 +16,9 @@
  *                flags: 1 keepTtl, 2 the amount is subtracted
  *     put     8  as number 1, with keepTtl. Earlier releases call an unknown number UNSUPPORTED, but an
  *                unknown flag a protocol error.
+ *     put     9  as number 1, with appendRevision
  *
- * Operation numbers 9 and above are unassigned.
+ * Operation numbers 10 and above are unassigned.
  *
  *     compare := head:u8 key [end] operand        head: target + 8 (end present) + 16 * relation
  *     target  := 0 value | 1 version | 2 createRevision | 3 modRevision | 4 lease
@@ -54,6 +55,7 @@ const OP_TXN = 5;
 const OP_SELECT = 6;
 const OP_INCREMENT = 7;
 const OP_PUT_KEEPING_TTL = 8;
+const OP_PUT_APPENDING_REVISION = 9;
 
 export const PUT_PREV_KV = 1;
 export const PUT_TTL = 2;
@@ -129,6 +131,8 @@ export function readOperation(reader: ByteReader, depth = 0): Operation {
       return readIncrement(reader, flags);
     case OP_PUT_KEEPING_TTL:
       return { ...readPut(reader, flags), keepTtl: true };
+    case OP_PUT_APPENDING_REVISION:
+      return { ...readPut(reader, flags), appendRevision: true };
     default:
       throw new KvError('UNSUPPORTED', `unknown operation ${number}`);
   }
@@ -202,7 +206,9 @@ export function maxTxnBytes({ compares, success, failure }: TxnBody): number {
 
 function writePut(writer: ByteWriter, operation: PutOp): void {
   const { key, value, ttlMs, lease, prevKv, ignoreValue, ignoreLease } = operation;
-  writer.u8(operation.keepTtl ? OP_PUT_KEEPING_TTL : OP_PUT);
+  writer.u8(
+    operation.appendRevision ? OP_PUT_APPENDING_REVISION : operation.keepTtl ? OP_PUT_KEEPING_TTL : OP_PUT,
+  );
   writer.u8(
     (prevKv ? PUT_PREV_KV : 0) |
       (ttlMs !== 0 ? PUT_TTL : 0) |

@@ -35,6 +35,7 @@ const SAMPLES: Query = {
   },
   ...{ limit: '2', reverse: 'true', keysOnly: '', cursor: `8.${base64('\u0001p/2').replaceAll('=', '')}` },
   ...{ ttl: '90s', lease: '7', id: '9', from: '8', previous: '1', physical: '1', to: '1' },
+  ...{ appendRevision: 'true' },
   ...{ maxBytes: '1000', maxKeys: '1000', maxRequestsPerSecond: '1000' },
 };
 /** What a route needs in any case. */
@@ -108,6 +109,12 @@ for (const route of ROUTES)
       );
       if (name === 'wait') {
         assert.match(await observed(route, { wait: '0' }), /^TIMEOUT/);
+        continue;
+      }
+      if (name === 'keepTtl') {
+        const withTtl = { ...base, ttl: SAMPLES['ttl'] };
+        const kept = await observed(route, { ...withTtl, keepTtl: 'true' });
+        assert.ok(!kept.startsWith('INVALID_ARGUMENT') && kept !== (await observed(route, withTtl)));
         continue;
       }
       assert.type(SAMPLES[name], 'string', `${name} needs a sample`);

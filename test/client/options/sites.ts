@@ -28,6 +28,7 @@ export const SAMPLES: Readonly<Record<string, unknown>> = {
   ...{ maxBytes: 1_000, maxKeys: 1_000, maxRequestsPerSecond: 1_000, member: 5, byNode: true },
   ...{
     keepTtl: true,
+    appendRevision: true,
     withTotal: true,
     counted: true,
     permission: 'write',

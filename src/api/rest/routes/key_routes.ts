@@ -260,6 +260,8 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
       query: {
         ...inQuery,
         ttl: duration('ttl').optional().describe('The key expires after this time.'),
+        keepTtl: flag.describe('An existing key keeps its expiry; ttl applies only to a new one.'),
+        appendRevision: flag.describe('Appends the revision of the write to the key, as 16 digits.'),
         lease: leaseId.optional().describe('The key goes with this lease.'),
       },
       headers: CONDITIONS,
@@ -268,9 +270,11 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
       answerHeaders: ({ revision }) => ({ etag: formatEtag(revision) }),
       async handle(call) {
         const { door, request, options, id, query, headers } = call;
-        const { ttl: ttlMs = 0, lease } = query;
+        const { ttl: ttlMs = 0, lease, keepTtl, appendRevision } = query;
         const key = storedKey(requireKey(call));
         const condition = conditionOf(key, headers);
+        if (appendRevision && condition !== undefined)
+          throw new KvError('INVALID_ARGUMENT', 'appendRevision creates a key, so it takes no condition');
         const operation = {
           type: 'put',
           key,
@@ -280,6 +284,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
           prevKv: false,
           ignoreValue: false,
           ignoreLease: false,
+          ...(appendRevision ? { appendRevision } : keepTtl && { keepTtl }),
         } as const;
         const { revision } = await (condition === undefined && lease === undefined
           ? write(door.service, { type: 'write', id, operation }, 'put', options)

@@ -53,6 +53,7 @@ const PLAIN_PUT = {
   ...{ type: z.literal('put'), ...KEY },
   ...{ value: text, valueEncoding: encoding, lease: leaseId.optional() },
   ...EXPIRY,
+  appendRevision: flag.describe('Appends the revision of the write to the key, as 16 digits.'),
 };
 const PLAIN_DELETE = { type: z.literal('delete'), ...KEY };
 const nested = z.array(z.lazy(() => Operation));

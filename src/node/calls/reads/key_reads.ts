@@ -24,14 +24,14 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
+import type { KeyExpiry } from '../../background/expiry.ts';
 import type { Replica } from '../../replication/replica.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
 
 interface KeyReadsOptions {
   readonly gate: AuthGate;
-  /** Deletes expired keys. Resolves when the attempt ends, even if it failed. */
-  readonly expireKeys: () => Promise<void>;
+  readonly expiry: KeyExpiry;
   /** Returns how often this process has stalled for longer than an election timeout. */
   readonly stallCount: () => number;
 }
@@ -89,7 +89,7 @@ export class KeyReads {
     isRetry: boolean,
   ): MaybePromise<Uint8Array | undefined> {
     if (record === undefined || isRetry || !this.#needsExpiry(LINEARIZABLE, record)) return record?.value;
-    return this.#getValueAfter(this.#options.expireKeys(), key, true);
+    return this.#getValueAfter(this.#expire(key), key, true);
   }
 
   /** This and the next are separate methods, so that a read within the call allocates no closure context. */
@@ -106,6 +106,9 @@ export class KeyReads {
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
+    // Later pages are read at this one's revision, and could not leave out the expired keys.
+    const { backlog } = this.#options.expiry;
+    if (backlog !== undefined) return backlog.then(() => this.scan(request, options));
     const ready = this.#awaitReadable(request, options);
     const scan = (): MaybePromise<ScanPageResponse> =>
       this.#scans.run(() => this.#afterInstall(() => this.#scan(request, options)));
@@ -211,7 +214,7 @@ export class KeyReads {
   ): MaybePromise<GetResponse> {
     const { record } = answer;
     if (record !== undefined && !isRetry && this.#needsExpiry(request, record))
-      return this.#expireThenRead(() => this.#get(request, options, true));
+      return this.#expireThenRead(request.key, () => this.#get(request, options, true));
     return this.#reserveMemory(answer, request, options);
   }
 
@@ -250,8 +253,15 @@ export class KeyReads {
     );
   }
 
-  #expireThenRead<T>(read: () => MaybePromise<T>): Promise<T> {
-    return this.#options.expireKeys().then(() => this.#afterInstall(read));
+  /** Deletes the expired keys. A read of one key does not wait for a whole backlog. */
+  #expire(key: Uint8Array | undefined): Promise<void> {
+    const { expiry } = this.#options;
+    if (key === undefined || expiry.backlog === undefined) return expiry.expireAllDue();
+    return expiry.expireIfDue([new Uint8Array(key)]);
+  }
+
+  #expireThenRead<T>(key: Uint8Array | undefined, read: () => MaybePromise<T>): Promise<T> {
+    return this.#expire(key).then(() => this.#afterInstall(read));
   }
 
   #scan(
@@ -269,7 +279,7 @@ export class KeyReads {
     if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
     const answer = ({ records, more, owned }: ScanPage): MaybePromise<ScanPageResponse> =>
       !isRetry && records.some((record) => this.#needsExpiry(request, record))
-        ? this.#expireThenRead(() => this.#scan(request, options, true))
+        ? this.#expireThenRead(undefined, () => this.#scan(request, options, true))
         : { revision, records, more, owned };
     return page instanceof Promise ? page.then(answer) : answer(page);
   }

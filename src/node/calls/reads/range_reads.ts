@@ -14,11 +14,13 @@ import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../
 import { Slab, VALUE_SLAB_BYTES } from '../../../foundation/slab.ts';
 import { recordBytes } from '../../../kv/model/limits.ts';
 import {
+  isCounted,
   needsFullScan,
   needsNoValues,
   RangeCollector,
   scansReverse,
 } from '../../../kv/ranges/range_collector.ts';
+import type { Bounds, RangeCounts } from '../../../kv/ranges/range_counts.ts';
 import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
 import type {
@@ -43,6 +45,11 @@ interface RangeLimits {
   readonly maxRangeBytes: number;
 }
 
+interface CountedStore {
+  readonly revision: number;
+  readonly rangeCounts: RangeCounts;
+}
+
 /** Signals that the read must restart once response memory is available. */
 interface MemoryWait {
   readonly room: Promise<void>;
@@ -57,17 +64,12 @@ interface CollectedPage {
 
 export class RangeReads {
   readonly #reads: Pick<Service, 'get' | 'scan'>;
-  readonly #store: { readonly revision: number };
+  readonly #store: CountedStore;
   readonly #ports: Ports;
   readonly #limits: RangeLimits;
   readonly #slab = new Slab(VALUE_SLAB_BYTES);
 
-  constructor(
-    reads: Pick<Service, 'get' | 'scan'>,
-    store: { readonly revision: number },
-    ports: Ports,
-    limits: RangeLimits,
-  ) {
+  constructor(reads: Pick<Service, 'get' | 'scan'>, store: CountedStore, ports: Ports, limits: RangeLimits) {
     this.#reads = reads;
     this.#store = store;
     this.#ports = ports;
@@ -86,10 +88,14 @@ export class RangeReads {
     try {
       for (let attempts = 1; ; ) {
         const collector = new RangeCollector(request, maxBytes);
+        const counting =
+          request.end !== undefined && isCounted(request)
+            ? new Counting(this.#store, { start: request.key, end: request.end })
+            : undefined;
         try {
           const revision = await (request.end === undefined
             ? this.#oneKey(request, options, collector)
-            : this.#pages(request, request.end, options, collector, deadlineMs, hold));
+            : this.#pages(request, request.end, options, collector, counting, deadlineMs, hold));
           if (typeof revision !== 'number') {
             collector.clear();
             await revision.room;
@@ -97,12 +103,15 @@ export class RangeReads {
           }
           if (collector.overflows) throw tooLarge(maxBytes);
           const { records, more, count } = collector.finish();
+          counting?.end(count, more && collector.isPlain && !scansReverse(request) ? records : []);
           return { revision, records, more, count };
         } catch (error) {
           // A manual compaction overtook the scan. A read of the latest state can retry at a newer revision.
           const retryable =
             error instanceof KvError && error.code === 'COMPACTED' && attempts++ < MAX_ATTEMPTS;
           if (!retryable || request.revision !== 0 || request.atTimeMs !== undefined) throw error;
+        } finally {
+          counting?.abandon();
         }
       }
     } finally {
@@ -128,6 +137,7 @@ export class RangeReads {
     end: Uint8Array,
     options: CallOptions | undefined,
     collector: RangeCollector,
+    counting: Counting | undefined,
     deadlineMs: number,
     hold: ResponseReservation | undefined,
   ): Promise<number | MemoryWait> {
@@ -146,7 +156,10 @@ export class RangeReads {
     for (let taken = 0; ; ) {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
       const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
-      const limit = Math.min(pageSize, wanted - taken);
+      // With a known count, a page needs no more than the result and the record that shows `more`.
+      const isKnown = taken === 0 ? counting?.mayBeKnown : collector.total !== undefined;
+      const enough = isKnown && request.limit > 0 && collector.isPlain ? request.limit + 1 : wanted;
+      const limit = isKnown && request.countOnly ? 1 : Math.min(pageSize, enough - taken);
       const reading = this.#collectPage(
         {
           level,
@@ -167,8 +180,10 @@ export class RangeReads {
       const page = reading instanceof Promise ? await reading : reading;
       if ('room' in page) return page;
       const { count, lastKey, revision: shown } = page;
-      if (responseRevision === 0)
+      if (responseRevision === 0) {
         responseRevision = isHistorical ? Math.max(shown, this.#store.revision) : shown;
+        if (lastKey !== undefined) collector.total = counting?.begin(shown);
+      }
       taken += count;
       if (lastKey !== undefined && taken === wanted && collector.isPlain) collector.noteMore();
       if (lastKey === undefined || collector.done || collector.overflows) return responseRevision;
@@ -203,6 +218,46 @@ export class RangeReads {
     };
     const page = this.#reads.scan(request, options);
     return page instanceof Promise ? page.then(collect) : collect(page);
+  }
+}
+
+/** One read's use of the remembered counts. */
+class Counting {
+  readonly mayBeKnown: boolean;
+  readonly #store: CountedStore;
+  readonly #bounds: Bounds;
+  #begun: { readonly counts: RangeCounts; readonly revision: number } | undefined;
+  #report: ((count: number | undefined) => void) | undefined;
+
+  constructor(store: CountedStore, bounds: Bounds) {
+    this.#store = store;
+    this.#bounds = bounds;
+    this.mayBeKnown = store.rangeCounts.mayKnow(bounds);
+  }
+
+  /** Call once the revision of the read is known. Returns the count, if it is remembered. */
+  begin(revision: number): number | undefined {
+    const counts = this.#store.rangeCounts;
+    this.#begun = { counts, revision };
+    const count = counts.find(this.#bounds, revision);
+    if (count === undefined && revision === this.#store.revision)
+      this.#report = counts.follow(this.#bounds, revision);
+    return count;
+  }
+
+  /** @param firstRecords The range's first records, if a next page may begin behind them. */
+  end(count: number, firstRecords: readonly StoredRecord[]): void {
+    this.#report?.(count);
+    this.#report = undefined;
+    const last = firstRecords.at(-1);
+    if (last === undefined || this.#begun === undefined) return;
+    const rest = { start: keyAfter(last.key), end: this.#bounds.end };
+    this.#begun.counts.remember(rest, this.#begun.revision, count - firstRecords.length);
+  }
+
+  /** Does nothing after `end`. */
+  abandon(): void {
+    this.#report?.(undefined);
   }
 }
 
