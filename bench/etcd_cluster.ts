@@ -20,6 +20,8 @@ export const SESSIONS_PER_NODE = 2;
 
 export interface EtcdCluster {
   readonly client: EtcdClient;
+  readonly urls: readonly string[];
+  readonly pids: readonly number[];
   residentMb(): number | undefined;
   stop(): Promise<void>;
 }
@@ -69,6 +71,8 @@ export async function startEtcd(options: BenchOptions): Promise<EtcdCluster | un
     const client = await EtcdClient.connect(urls);
     return {
       client,
+      urls: nodes.map(({ clientUrl }) => clientUrl),
+      pids: children.map((child) => child.pid!),
       residentMb: () => residentMb(children.map((child) => child.pid)),
       async stop() {
         await client.close();

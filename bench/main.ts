@@ -9,7 +9,7 @@
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../src/foundation/errors.ts';
-import { run as applications } from './applications/run.ts';
+import { APPLICATION_SECTIONS, run as applications } from './applications/run.ts';
 import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
 import { casesTooSlow, compareWith } from './compare.ts';
@@ -49,6 +49,8 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   start: [start],
 };
 
+const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS];
+
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
 Groups: micro, engine, applications, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
@@ -56,11 +58,11 @@ Groups: micro, engine, applications, cluster, grpc, scale, nats, rest, secure, o
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
   --compare REV            this version and a git revision, in alternating rounds; fails below half of its speed
-  --etcd                   cluster, grpc: beside a three-node etcd, and cluster beside its floor
-  --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor
-  --only SECTION           engine: single sections (may be repeated): SECTIONS
+  --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
+  --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
+  --only SECTION           engine, applications: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases; applications: records (100000)
-  --large-keys N           engine: keys of the large cases (1000000)
+  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine: draw the rows into docs/bench_engine.svg
   --progress               engine: print every step on standard error
@@ -105,8 +107,8 @@ function parse(): Arguments {
   const unknown = positionals.find((group) => !Object.hasOwn(GROUPS, group));
   if (unknown !== undefined)
     throw new Error(`no group ${unknown}; there are ${Object.keys(GROUPS).join(', ')}`);
-  const section = values.only.find((name) => !SECTION_NAMES.includes(name));
-  if (section !== undefined) throw new Error(`no section ${section}; there are ${SECTION_NAMES.join(', ')}`);
+  const section = values.only.find((name) => !SECTIONS.includes(name));
+  if (section !== undefined) throw new Error(`no section ${section}; there are ${SECTIONS.join(', ')}`);
   if (values.tree !== undefined) process.env[TREE_VARIABLE] = values.tree;
   return {
     groups: positionals.length > 0 ? positionals : DEFAULT_GROUPS,
@@ -234,5 +236,5 @@ async function main(): Promise<void> {
   }
 }
 
-if (process.argv.includes('--help')) console.log(USAGE.replace('SECTIONS', SECTION_NAMES.join(', ')));
+if (process.argv.includes('--help')) console.log(USAGE.replace('SECTIONS', SECTIONS.join(', ')));
 else await main();

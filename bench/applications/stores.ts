@@ -1,10 +1,11 @@
 /**
- * The calls of an application on an ordered store, for Kvorum and for LMDB. Keys are strings. A write is
+ * The calls of an application on an ordered store, for Kvorum, LMDB and LevelDB. Keys are strings. A write is
  * acknowledged once the operating system has it, and every value that a read returns is a copy.
  */
 import { open } from 'kvorum';
 import { open as openDatabase } from 'lmdb';
 import type { MaybePromise } from '../../src/foundation/record.ts';
+import { openClassicLevelDatabase } from '../engine/peers/classic_level.ts';
 import { kvorumConfig } from '../engine/peers/kvorum.ts';
 
 export interface Entry {
@@ -84,4 +85,37 @@ async function openLmdb(path: string): Promise<OrderedStore> {
   };
 }
 
-export const ORDERED_STORES = { kvorum: openKvorum, lmdb: openLmdb };
+/** LevelDB has no transactions: `modify` is atomic only because there is one caller. */
+async function openLevel(path: string): Promise<OrderedStore> {
+  const database = await openClassicLevelDatabase(path, false);
+  const text = { keyEncoding: 'utf8' };
+  const read = async ({ start, end, limit }: Bounds, reverse = false): Promise<Entry[]> => {
+    const options = { gte: start, lt: end, limit, reverse, highWaterMarkBytes: 1024 * 1024, ...text };
+    return (await database.iterator<string, Uint8Array>(options).all()).map(([key, value]) => ({
+      key,
+      value,
+    }));
+  };
+  const get = (key: string): Uint8Array | undefined => database.getSync<string, Uint8Array>(key, text);
+  return {
+    get,
+    put: (key, value) => database.put(key, value, text),
+    putAll: (entries) =>
+      database.batch(
+        entries.map((entry) => ({ type: 'put' as const, ...entry })),
+        text,
+      ),
+    delete: (key) => database.del(key, text),
+    async modify(key, value) {
+      if (get(key) === undefined) return false;
+      await database.put(key, value, text);
+      return true;
+    },
+    range: read,
+    scan: read,
+    reversed: (bounds) => read(bounds, true),
+    close: () => database.close(),
+  };
+}
+
+export const ORDERED_STORES = { kvorum: openKvorum, lmdb: openLmdb, 'classic-level': openLevel };

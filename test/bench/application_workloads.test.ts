@@ -1,4 +1,4 @@
-/** Tests the application benchmark's key distribution, and that both stores pass every step's checks. */
+/** Tests the application benchmark's key distribution, and that all stores pass every step's checks. */
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { ORDERED_STORES } from '../../bench/applications/stores.ts';
@@ -16,7 +16,7 @@ test('ranks stay below their count, and the first is drawn about twice as often 
   assert.ok(drawn.slice(500).some((count) => count > 0));
 });
 
-test('after the same steps, Kvorum and LMDB hold the same entries', async () => {
+test('after the same steps, Kvorum, LMDB and LevelDB hold the same entries', async () => {
   const values = [1, 2, 3].map((byte) => new Uint8Array(8).fill(byte));
   const contents = [];
   for (const [peer, open] of Object.entries(ORDERED_STORES)) {
@@ -35,6 +35,7 @@ test('after the same steps, Kvorum and LMDB hold the same entries', async () => 
   }
   assert.ok(contents[0]!.length > 300);
   assert.equal(contents[0], contents[1]);
+  assert.equal(contents[0], contents[2]);
 });
 
 test.run();

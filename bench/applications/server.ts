@@ -1,0 +1,110 @@
+/** One node beside Redis, both syncing every write: a counter, gets, puts and ranges. */
+import { randomBytes } from 'node:crypto';
+import { join } from 'node:path';
+import { Redis } from 'ioredis';
+import { connect } from 'kvorum';
+import { findBinary, skippedLine } from '../../test/binaries.ts';
+import { startKvorum } from '../kvorum_cluster.ts';
+import { loadCount, loadRound, makeValues, type Operation, VALUE_BYTES } from '../load.ts';
+import { eventually, freePorts, startChild, stopChild } from '../processes.ts';
+import type { BenchOptions, Emit } from '../result.ts';
+import { type Turn, takeTurns } from './turns.ts';
+
+const COUNTER_CLIENTS = 16;
+const CALLERS = 64;
+const RANGE_CALLERS = 16;
+const RANGE_ENTRIES = 50;
+const MAX_KEYS = 100_000;
+const START_TIMEOUT_MS = 10_000;
+
+/** Gives each call a client of its own. REQUIRES: no more calls at once than clients. */
+function onIdleClient<Client>(
+  clients: readonly Client[],
+  call: (client: Client) => Promise<unknown>,
+): Operation {
+  const idle = [...clients];
+  return async () => {
+    const client = idle.pop()!;
+    await call(client);
+    idle.push(client);
+  };
+}
+
+export async function measureServer(emit: Emit, options: BenchOptions): Promise<void> {
+  const cleanUps: (() => unknown)[] = [];
+  const keys = Math.min(MAX_KEYS, options.keys);
+  const values = makeValues(randomBytes).map((value) => Buffer.from(value));
+  const keyOf = (n: number): string => `key/${String((n * 7_919) % keys).padStart(8, '0')}`;
+  const valueAt = (n: number): Buffer => values[n % values.length]!;
+  const checkValue = (value: Uint8Array | null | undefined): void => {
+    if (value?.length !== VALUE_BYTES) throw new Error('a value is missing');
+  };
+  const measure = async (
+    name: string,
+    callers: number,
+    peers: Record<string, Operation | undefined>,
+  ): Promise<void> => {
+    const turns = Object.entries(peers).flatMap(([peer, operation]): Turn[] =>
+      operation === undefined ? [] : [[peer, () => loadRound(callers, options.seconds, operation)]],
+    );
+    // An unreported round, in which the processes compile their code.
+    for (const [, round] of turns) await round();
+    await takeTurns(emit, options.rounds, name, 'one node, fsync', turns);
+  };
+  try {
+    const node = await startKvorum(options, { count: 1 });
+    cleanUps.push(() => node.stop());
+    const stores = await Promise.all(Array.from({ length: COUNTER_CLIENTS }, () => connect(node.options)));
+    cleanUps.push(() => Promise.all(stores.map((store) => store.close())));
+    const clients = await startRedis(options, cleanUps);
+    await measure(`counter ${COUNTER_CLIENTS} clients`, COUNTER_CLIENTS, {
+      kvorum: onIdleClient(stores, (store) => store.increment('counter')),
+      redis: clients && onIdleClient(clients, (client) => client.incr('counter')),
+    });
+    const { store } = node;
+    const redis = clients?.[0];
+    const puts = {
+      kvorum: (n: number) => store.put(keyOf(n), valueAt(n)),
+      redis: redis && ((n: number) => redis.set(keyOf(n), valueAt(n))),
+    };
+    for (const put of Object.values(puts)) if (put !== undefined) await loadCount(CALLERS, keys, put);
+    await measure(`server get ${CALLERS}`, CALLERS, {
+      kvorum: (n) => store.get(keyOf(n)).then(checkValue),
+      redis: redis && ((n) => redis.getBuffer(keyOf(n)).then(checkValue)),
+    });
+    await measure(`server range ${RANGE_CALLERS}`, RANGE_CALLERS, {
+      async kvorum(n) {
+        const { entries } = await store.range({ start: keyOf(n), end: 'key0', limit: RANGE_ENTRIES });
+        checkValue(entries.at(-1)?.value);
+      },
+    });
+    await measure(`server put ${CALLERS}`, CALLERS, puts);
+  } finally {
+    for (const cleanUp of cleanUps.reverse()) await cleanUp();
+  }
+}
+
+/** Returns connected clients. If Redis is not installed, logs that and returns undefined. */
+async function startRedis(options: BenchOptions, cleanUps: (() => unknown)[]): Promise<Redis[] | undefined> {
+  const binary = findBinary('redis-server');
+  if (binary === undefined) {
+    options.log(skippedLine(['redis-server']));
+    return undefined;
+  }
+  const [port = 0] = await freePorts(1);
+  const place = ['--bind', '127.0.0.1', '--port', String(port), '--dir', options.directory];
+  const durability = ['--appendonly', 'yes', '--appendfsync', 'always', '--save', ''];
+  const server = startChild(binary, [...place, ...durability], join(options.directory, 'redis.log'));
+  cleanUps.push(() => stopChild(server));
+  const connectClient = async (): Promise<Redis> => {
+    const client = new Redis({ host: '127.0.0.1', port, lazyConnect: true, retryStrategy: () => null });
+    // The failed call reports the error, too.
+    client.on('error', () => undefined);
+    await client.connect();
+    cleanUps.push(() => client.disconnect());
+    return client;
+  };
+  return Promise.all(
+    Array.from({ length: COUNTER_CLIENTS }, () => eventually(START_TIMEOUT_MS, connectClient)),
+  );
+}
