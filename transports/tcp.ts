@@ -82,7 +82,7 @@ export class TcpConnector implements PeerConnector {
     await new Promise<void>((resolve, reject) => {
       server.once('error', (cause) => {
         const message = `cannot listen on ${formatAddress(host, port)}: ${cause.message}`;
-        reject(new KvError('UNAVAILABLE', message, { cause }));
+        reject(new KvError('UNAVAILABLE', message, { cause, details: { reason: 'listenFailed' } }));
       });
       server.once('close', () => reject(new KvError('CLOSED', 'the transport is closed')));
       server.listen(port, host, () => {

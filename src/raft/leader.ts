@@ -241,6 +241,10 @@ export function proposeConfiguration(state: RaftState, change: ConfigurationChan
   return { ok: true, term: state.term, index };
 }
 
+function addressInUse(address: string, id: NodeId): Rejection {
+  return { ok: false, reason: 'addressInUse', message: `${address} is already the address of member ${id}` };
+}
+
 function invalidChange(message: string): Rejection {
   return { ok: false, reason: 'invalidChange', message };
 }
@@ -267,7 +271,7 @@ function withLearner(
 ): Configuration | Rejection {
   const duplicate = old.members.find((member) => member.peerAddress === peerAddress);
   if (duplicate !== undefined)
-    return invalidChange(`exists: ${peerAddress} is the address of member ${duplicate.id}`);
+    return addressInUse(peerAddress, duplicate.id);
   const id = old.lastId + 1;
   return {
     ...old,
@@ -327,7 +331,7 @@ function withAddresses(old: Configuration, changed: Member): Configuration | Rej
     (member) => member.id !== changed.id && member.peerAddress === changed.peerAddress,
   );
   if (duplicate !== undefined)
-    return invalidChange(`exists: ${changed.peerAddress} is the address of member ${duplicate.id}`);
+    return addressInUse(changed.peerAddress, duplicate.id);
   return { ...old, members: old.members.map((member) => (member.id === changed.id ? changed : member)) };
 }
 

@@ -334,6 +334,7 @@ export type ProposeResult =
         | 'overloaded'
         | 'changeInProgress'
         | 'invalidChange'
+        | 'addressInUse'
         | 'learnerNotReady';
       readonly message?: string;
     };

@@ -131,7 +131,7 @@ test('changes that make no sense are refused with a reason', () => {
     const result = node.raft.proposeConfiguration(change);
     return result.ok ? 'ok' : `${result.reason}: ${result.message ?? ''}`;
   };
-  assert.match(refused({ type: 'addLearner', member: memberOf(2) }), /^invalidChange: exists/);
+  assert.match(refused({ type: 'addLearner', member: memberOf(2) }), /^addressInUse/);
   assert.match(
     refused({ type: 'addLearner', member: { peerAddress: '', clientAddress: '' } }),
     /^invalidChange: an address/,
@@ -146,7 +146,7 @@ test('changes that make no sense are refused with a reason', () => {
   );
   assert.match(
     refused({ type: 'updateAddresses', member: { ...memberOf(3), id: 2 } }),
-    /^invalidChange: exists/,
+    /^addressInUse/,
   );
   assert.match(
     reasonOf(establishedLeader(configurationOf([1])).raft.proposeConfiguration({ type: 'remove', id: 1 })),

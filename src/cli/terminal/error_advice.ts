@@ -4,13 +4,15 @@
  * The remedy under an error is chosen by its cause and the command. The remedy of the error code is the
  * fallback: it assumes that a client has called a node.
  */
-import { type ErrorCode, KvError } from '../../foundation/errors.ts';
+import { type ErrorCode, isError, KvError } from '../../foundation/errors.ts';
 
 /** Applies if all of its conditions hold. Without `advice`, the message is enough. */
 interface Rule {
   readonly codes?: readonly ErrorCode[];
   readonly command?: RegExp;
-  readonly message?: RegExp;
+  /** Values of `details.reason`. */
+  readonly reasons?: readonly string[];
+  readonly when?: (error: KvError) => boolean;
   readonly advice?: string;
 }
 
@@ -19,24 +21,25 @@ const FILE_COMMANDS = /^(audit|backup|certs|check|recover|restore|snapshot)\b/;
 /** The first rule that applies wins. */
 const RULES: readonly Rule[] = [
   {
-    message: /^cannot listen on/,
+    reasons: ['listenFailed'],
     command: /^backup/,
     advice: 'Stop the process that has this address, or choose another with --metrics-listen.',
   },
   {
-    message: /^cannot listen on/,
+    reasons: ['listenFailed'],
     advice:
       'If another process (a node that still runs?) has that address, stop it; or choose others: `kvorum serve` takes --listen and --peer-listen, `kvorum local` takes --base-port.',
   },
   {
     codes: ['CORRUPT'],
     command: /^(?!backup verify)/,
-    message: /^(generations|parts)\/\d{8}-/,
+    when: ({ details }) =>
+      details['reason'] === 'damagedObject' || /^(generations|parts)\//.test(String(details['file'])),
     advice:
       '`kvorum backup verify --to PLACE` lists every damaged object; `kvorum backup list` shows other points to restore.',
   },
   // These messages name their own remedy.
-  { codes: ['CORRUPT'], message: /"kvorum (restore|recover)\b|audit log/ },
+  { codes: ['CORRUPT'], reasons: ['interrupted', 'foreignAuditLog'] },
   { codes: ['CORRUPT'], command: /^restore/, advice: 'Restore from another snapshot or backup.' },
   {
     codes: ['CORRUPT'],
@@ -47,7 +50,7 @@ const RULES: readonly Rule[] = [
   { codes: ['CORRUPT'], command: /^(audit|backup (?!start)|certs)/ },
   {
     codes: ['STORAGE_FAILED'],
-    message: /\b(ENOTDIR|ELOOP)\b|\b(ENOENT|EEXIST)\b.*, mkdir /,
+    when: isCausedByBadPath,
     advice:
       'Check the path: a part of it is a file, or a link that leads nowhere, where a directory is needed.',
   },
@@ -59,12 +62,12 @@ const RULES: readonly Rule[] = [
   {
     codes: ['TIMEOUT'],
     command: /^(lock|elect)$/,
-    message: /^others had it/,
+    reasons: ['lockHeld'],
     advice: 'Another client holds it: raise --wait, or leave it out to wait without a limit.',
   },
   {
     codes: ['UNAVAILABLE'],
-    message: /audit\.required/,
+    reasons: ['auditRequired'],
     advice: "Make the node's audit directory writable again; the node's log names the cause.",
   },
   {
@@ -80,22 +83,21 @@ const RULES: readonly Rule[] = [
   },
   {
     codes: ['CONFIG_INVALID'],
-    message: /can't be read/,
+    reasons: ['unreadableFile'],
     advice: 'Check that the file exists, and that this user may read it.',
   },
-  { codes: ['CONFIG_INVALID'], command: /^(?!serve|config|local)/, message: /^(?!.*wrong configuration)/ },
+  { codes: ['CONFIG_INVALID'], command: /^(?!serve|config|local)/, when: ({ details }) => !('setting' in details) },
   {
-    message: /^the client certificate names/,
+    reasons: ['unknownCertificateUser'],
     advice:
       'As root, add that user with `kvorum user add NAME --no-password`, and give it a role with `kvorum user grant-role`.',
   },
   {
-    message: /refuses the certificate of .*: CERT_(REVOKED|HAS_EXPIRED)/,
+    reasons: ['certificateRevoked', 'certificateExpired'],
     advice: 'The user needs a new certificate: `kvorum certs client NAME` issues one.',
   },
   {
-    codes: ['AUTH_FAILED', 'UNAUTHENTICATED'],
-    message: /certificate/,
+    reasons: ['certificate'],
     advice: 'Check --cacert, --cert and --key.',
   },
   { codes: ['COMPACTED'], command: /^(compact|hash|backup)/ },
@@ -107,9 +109,16 @@ const RULES: readonly Rule[] = [
   { codes: ['LEASE_NOT_FOUND'], command: /^lease revoke/ },
 ];
 
+function isCausedByBadPath({ cause }: Error): boolean {
+  if (!isError(cause)) return false;
+  const { code = '', syscall }: NodeJS.ErrnoException = cause;
+  const blocksMkdir = syscall === 'mkdir' && ['ENOENT', 'EEXIST'].includes(code);
+  return blocksMkdir || ['ENOTDIR', 'ELOOP'].includes(code) || isCausedByBadPath(cause);
+}
+
 /** @param command The command without its arguments, such as `backup verify`. */
 export function adviceFor(error: KvError, command: string): string | undefined {
-  const { code, message, details, cause } = error;
+  const { code, details, cause } = error;
   if (details['source'] === 'archive')
     return 'Check the place of the archive (--to, --from): that it exists, has room and allows this user.';
   // A client retries until its time is over. The last attempt shows the problem.
@@ -119,7 +128,8 @@ export function adviceFor(error: KvError, command: string): string | undefined {
     (one) =>
       (one.codes?.includes(code) ?? true) &&
       (one.command?.test(command) ?? true) &&
-      (one.message?.test(message) ?? true),
+      (one.reasons?.includes(String(details['reason'])) ?? true) &&
+      (one.when?.(error) ?? true),
   );
   return rule === undefined ? ERROR_GUIDE[code].help : rule.advice;
 }

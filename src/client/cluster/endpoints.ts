@@ -172,10 +172,11 @@ export class Endpoints {
     return reasons.join('; ');
   }
 
-  /** Joins the distinct messages of the endpoints that failed with `code`. */
-  reasonsOf(code: ErrorCode): string {
-    const failures = [...this.endpoints.values()].flatMap(({ lastError }) => lastError ?? []);
-    return [...new Set(failures.flatMap((one) => (one.code === code ? one.message : [])))].join('; ');
+  /** Joins the errors of the endpoints that failed with `code` into one, with the first one's details. */
+  errorOf(code: ErrorCode): KvError {
+    const failures = [...this.endpoints.values()].flatMap(({ lastError }) => (lastError?.code === code ? lastError : []));
+    const message = [...new Set(failures.map((one) => one.message))].join('; ');
+    return new KvError(code, message, { details: failures[0]?.details ?? {} });
   }
 
   /** The permanent error code that all endpoints failed with, or UNAVAILABLE otherwise. */

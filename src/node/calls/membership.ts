@@ -293,8 +293,9 @@ function changeRefusal(result: Extract<ProposeResult, { ok: false }>): KvError {
       );
     case 'learnerNotReady':
       return new KvError('LEARNER_NOT_READY', message || 'the learner has not caught up yet; try again');
+    case 'addressInUse':
+      return new KvError('MEMBER_EXISTS', message);
     case 'invalidChange':
-      if (message.startsWith('exists')) return new KvError('MEMBER_EXISTS', message);
       return new KvError('MEMBER_NOT_FOUND', message || 'no such member');
     default:
       return new KvError('OVERLOADED', message || 'the leader takes no changes now; try again');

@@ -198,7 +198,7 @@ async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void
   const file = `${path}/${RECOVERY_DIRECTORY}/node.json`;
   if (!(await disk.exists(file))) return;
   const problem = `a recovery was cut off: end it with "kvorum recover ${path}"`;
-  throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem } });
+  throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem, reason: 'interrupted' } });
 }
 
 async function refuseInterruptedRestore(disk: Disk, path: string): Promise<void> {
@@ -207,7 +207,7 @@ async function refuseInterruptedRestore(disk: Disk, path: string): Promise<void>
   // A restore moves node.json last, so only its cleanup is missing.
   if (await disk.exists(`${path}/node.json`)) return disk.removeTree(file);
   const problem = 'a restore into this directory was interrupted: run "kvorum restore" again';
-  throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem } });
+  throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem, reason: 'interrupted' } });
 }
 
 /**

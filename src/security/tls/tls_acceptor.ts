@@ -130,6 +130,11 @@ const reasonOf = (error: Error): string =>
   'code' in error && typeof error.code === 'string' ? error.code : error.message;
 
 const MAX_DISPLAY_NAME_LENGTH = 64;
+/** By OpenSSL's code. */
+const REFUSAL_REASONS = new Map([
+  ['CERT_REVOKED', 'certificateRevoked'],
+  ['CERT_HAS_EXPIRED', 'certificateExpired'],
+]);
 
 /** Whether clients must present a certificate. With 'optional', a presented one must still be valid. */
 export type ClientCertificates = 'no' | 'optional' | 'yes';
@@ -154,8 +159,7 @@ export function checkClientCertificate(
       policy === 'yes'
         ? new KvError(
             'AUTH_FAILED',
-            'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key',
-          )
+            'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key', { details: { reason: 'certificate' } })
         : undefined;
     return { name: undefined, refusal };
   }
@@ -171,6 +175,8 @@ export function checkClientCertificate(
   const subject = name === undefined ? 'this client' : JSON.stringify(name.slice(0, MAX_DISPLAY_NAME_LENGTH));
   return {
     name,
-    refusal: new KvError('AUTH_FAILED', `the node refuses the certificate of ${subject}: ${problem}`),
+    refusal: new KvError('AUTH_FAILED', `the node refuses the certificate of ${subject}: ${problem}`, {
+ details: { reason: REFUSAL_REASONS.get(problem) ?? 'certificate' },
+ }),
   };
 }

@@ -199,7 +199,8 @@ function readTlsFile(path: string): Buffer {
   try {
     return readFileSync(path);
   } catch (cause) {
-    throw fileError(path, `can't be read: ${messageOf(cause)}`, cause);
+    const details = { file: path, reason: 'unreadableFile' };
+    throw new KvError('CONFIG_INVALID', `${path} can't be read: ${messageOf(cause)}`, { cause, details });
   }
 }
 

@@ -35,7 +35,10 @@ export class AuthGate {
    */
   userOf(identity: Identity | undefined): string {
     if (identity === undefined) throw new KvError('USER_EMPTY', 'nobody is named, and rights are enforced');
-    throwIfRefused(this.#validateIdentity(identity));
+    const refusal = this.#validateIdentity(identity);
+    if (refusal?.code === 'USER_EMPTY')
+      throw new KvError(refusal.code, refusal.message, { details: { reason: 'unknownCertificateUser' } });
+    throwIfRefused(refusal);
     return identity.user;
   }
 

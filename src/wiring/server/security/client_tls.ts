@@ -103,7 +103,7 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
   const recordRefusal = ({ remoteAddress }: Socket, { name, refusal }: CertificateCheck): void => {
     if (refusal === undefined) return;
     // The log has one line a minute for each summary, so other refusals must not hide a revoked client.
-    const isRevoked = refusal.message.endsWith('CERT_REVOKED');
+    const isRevoked = refusal.details['reason'] === 'certificateRevoked';
     const summary = isRevoked ? 'its certificate was revoked' : 'its connection is not secure enough';
     bounds.record('tls', summary, remoteAddress, refusal.message);
     if (name !== undefined) onRefused?.(name, remoteAddress, refusal.message);
