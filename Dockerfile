@@ -1,6 +1,6 @@
 # docker build -t kvorum .
 # docker run -p 7400:7400 -v kvorum:/var/lib/kvorum kvorum
-# Three nodes: compose.yaml. Kubernetes: docs/kubernetes.md.
+# Three nodes: compose.yaml. Kubernetes: docs/operations/kubernetes.md.
 
 FROM node:24-bookworm-slim AS build
 WORKDIR /kvorum

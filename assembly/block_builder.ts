@@ -1,4 +1,4 @@
-// Packs sorted records into table blocks (docs/formats/table.md).
+// Packs sorted records into table blocks (docs/internals/formats/table.md).
 //
 //   builder  +0  u32 target           payload bytes at which a block is closed
 //            +4  u32 out              output region; finished blocks are contiguous

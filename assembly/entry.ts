@@ -1,4 +1,5 @@
-// The encoding of a record in a table block (docs/formats/table.md), and its decoded form, the descriptor.
+// The encoding of a record in a table block (docs/internals/formats/table.md), and its decoded form, the
+// descriptor.
 //
 //   entry := shared:varint unshared:varint valueLength:varint shape:u8 modRevision:varint
 //            createRevision:varint version:varint subRevision:varint [lease:i64]

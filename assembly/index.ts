@@ -2,7 +2,7 @@
 // src/storage/bloom.ts).
 
 // The wrappers also read the header words (arena.ts) and version fields (memtable.ts) through views, as
-// specified in docs/formats/memtable.md. Only the debug build checks trusted addresses.
+// specified in docs/internals/formats/memtable.md. Only the debug build checks trusted addresses.
 
 export * from './block_abi';
 export { crc32, prepareCrc } from './crc32';

@@ -8,7 +8,7 @@
 //            +8 u32 smallestKey  +12 u32 smallestKeyLength  +16 u32 largestKey  +20 u32 largestKeyLength
 //            +24 u32 entries  +28 u32 entryCount  +32 u32 keys  +36 u32 prefixes  +40 u32 skip
 //            +48 f64 fileNumber  +56 f64 smallestRevision  +64 f64 largestRevision
-//   entry    40 B, as in the file (docs/formats/table.md):
+//   entry    40 B, as in the file (docs/internals/formats/table.md):
 //            +0 u32 keyOffset  +4 u32 keyLength  +8 u32 offset  +12 u32 length
 //            +16 f64 largestRevision  +24 u32 blockCrc  +28 u32 rawLength  +32 u32 frame  +36 u32 recency
 //   prefixes u64 x entryCount: eight bytes of each separator, after the `skip` bytes that all keys share

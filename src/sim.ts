@@ -1,6 +1,6 @@
 /**
- * `kvorum/sim`: the deterministic simulator, for testing code that uses a store. docs/testing_your_app.md
- * shows how.
+ * `kvorum/sim`: the deterministic simulator, for testing code that uses a store.
+ * docs/guide/testing_your_app.md shows how.
  */
 
 export { KvError } from './foundation/errors.ts';

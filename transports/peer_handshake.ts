@@ -1,5 +1,5 @@
 /**
- * Handshake and frame kinds of the peer protocol (docs/formats/peer_protocol.md).
+ * Handshake and frame kinds of the peer protocol (docs/internals/formats/peer_protocol.md).
  *
  *     payload := kind u8, body
  *     1 hello    magic "KVPR", version u8, clusterId u64, from varint, to varint    dialer's first frame

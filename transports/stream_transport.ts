@@ -1,6 +1,6 @@
 /**
- * The peer transport over byte streams from any `PeerConnector`. docs/formats/peer_protocol.md describes the
- * wire format.
+ * The peer transport over byte streams from any `PeerConnector`. docs/internals/formats/peer_protocol.md
+ * describes the wire format.
  *
  * Invariants:
  * - A node sends data only on connections that it dialed, so each pair of nodes has one connection per

@@ -1,5 +1,5 @@
 # Three nodes: kubectl apply --namespace NAMESPACE --filename kvorum.yaml
-# Made by render.sh from the chart in ../helm/kvorum. docs/kubernetes.md explains it.
+# Made by render.sh from the chart in ../helm/kvorum. docs/operations/kubernetes.md explains it.
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

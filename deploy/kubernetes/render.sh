@@ -6,6 +6,6 @@ cp ../prometheus/rules.yaml ../helm/kvorum/files/rules.yaml
 rendered=$(helm template kvorum ../helm/kvorum)
 {
   echo '# Three nodes: kubectl apply --namespace NAMESPACE --filename kvorum.yaml'
-  echo '# Made by render.sh from the chart in ../helm/kvorum. docs/kubernetes.md explains it.'
+  echo '# Made by render.sh from the chart in ../helm/kvorum. docs/operations/kubernetes.md explains it.'
   printf '%s\n' "$rendered" | grep -vE '^# Source: |managed-by: Helm|helm\.sh/chart: '
 } >kvorum.yaml

@@ -262,7 +262,7 @@ const MIN_WORDS = 64;
 
 /**
  * Caches the create revision and version number of overwritten keys, so that the next put of such a key needs
- * no read of its previous record (docs/decisions/0022_overwrites_skip_their_read.md).
+ * no read of its previous record (docs/internals/decisions/0022_overwrites_skip_their_read.md).
  *
  *     slot    i32 hash, i32 record (its offset in 8-byte words, 0: the slot is empty)
  *     record  f64 createRevision, f64 version (0: invalidated), u8 keyLength, key, padding to 8 bytes

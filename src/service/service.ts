@@ -243,7 +243,7 @@ export interface LocalService extends Service {
   getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined>;
 }
 
-/** A snapshot streamed in chunks (docs/formats/snapshot.md). */
+/** A snapshot streamed in chunks (docs/internals/formats/snapshot.md). */
 export interface SnapshotStream {
   /** The store revision that the snapshot contains. */
   readonly revision: number;

@@ -1,5 +1,6 @@
 /**
- * Wire encoding of Raft messages. docs/formats/peer_protocol.md also describes the enclosing frames.
+ * Wire encoding of Raft messages. docs/internals/formats/peer_protocol.md also describes the enclosing
+ * frames.
  *
  *     message   := version u8 (1), type u8, from varint, to varint, term varint, body
  *     body of

@@ -1,6 +1,6 @@
 /**
- * `npm run chaos`: runs rounds of fault injection against real server processes. See docs/chaos.md for the
- * faults and checks.
+ * `npm run chaos`: runs rounds of fault injection against real server processes. See
+ * docs/internals/testing.md for the faults and checks.
  *
  *     node build/test/chaos/main.js [--rounds N] [--seconds S] [--nodes 3|5] [--seed N]
  *         [--network proxy|namespaces|nats] [--tls] [--faults KIND,...] [--jobs N] [--keep] [--plan]

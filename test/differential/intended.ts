@@ -1,6 +1,6 @@
 /**
  * The table of all deliberate differences between Kvorum and etcd 3.4. Each row also appears in
- * docs/etcd_compatibility.md. Any other difference is a bug.
+ * docs/reference/etcd.md. Any other difference is a bug.
  */
 import { CODE } from '../../src/api/grpc/status.ts';
 import type { ApiRequest, ApiResponse, Plain } from './asks.ts';

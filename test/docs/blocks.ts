@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 export interface Block {
-  /** The path of the page, such as `docs/leases.md`. */
+  /** The path of the page, such as `docs/guide/leases_and_locks.md`. */
   readonly page: string;
   /** `sh`, `ts`, ... */
   readonly language: string;
@@ -17,8 +17,9 @@ export interface Block {
 /** The user-facing pages. Format specifications and design decisions have no runnable blocks. */
 export const PAGES: readonly string[] = [
   'README.md',
-  ...readdirSync(join(ROOT, 'docs'))
-    .filter((name) => name.endsWith('.md'))
+  ...readdirSync(join(ROOT, 'docs'), { recursive: true, encoding: 'utf8' })
+    .sort()
+    .filter((name) => name.endsWith('.md') && !/^internals\/(formats|decisions)\//.test(name))
     .map((name) => `docs/${name}`),
 ];
 

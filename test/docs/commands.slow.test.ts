@@ -20,30 +20,30 @@ interface Setting extends PageSetting {
 const ONE_NODE: Setting = { before: ['kvorum serve --data ./one'] };
 const SETTINGS: Readonly<Record<string, Setting>> = {
   'README.md': { skip: 'readme.slow.test.ts walks it' },
-  'docs/backup.md': {
+  'docs/operations/backup_and_restore.md': {
     before: [
       'kvorum serve --data ./one; openssl rand -hex 32 > backup.key; chmod 600 backup.key; mkdir backup bucket',
     ],
     replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
   },
-  'docs/configuration.md': { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] },
-  'docs/data_model.md': ONE_NODE,
-  'docs/leases.md': {
+  'docs/reference/configuration.md': { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] },
+  'docs/guide/data_model.md': ONE_NODE,
+  'docs/guide/leases_and_locks.md': {
     before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],
   },
-  'docs/rest.md': ONE_NODE,
-  'docs/security.md': { skip: 'security.slow.test.ts walks it' },
-  'docs/disasters.md': { skip: 'disasters.slow.test.ts walks it' },
-  'docs/kubernetes.md': { skip: 'needs a cluster: test/deploy/ runs its pods without one' },
-  'docs/top.md': ONE_NODE,
-  'docs/members.md': {
+  'docs/reference/rest.md': ONE_NODE,
+  'docs/security/authentication.md': { skip: 'security.slow.test.ts walks it' },
+  'docs/operations/disaster_recovery.md': { skip: 'disasters.slow.test.ts walks it' },
+  'docs/operations/kubernetes.md': { skip: 'needs a cluster: test/deploy/ runs its pods without one' },
+  'docs/operations/monitoring.md': ONE_NODE,
+  'docs/operations/membership.md': {
     before: [
       'kvorum serve --data ./one --listen 10.0.0.1:7400 --peer-listen 10.0.0.1:7401; export KVORUM_ENDPOINTS=10.0.0.1:7400',
       'kvorum serve --data ./node-3 --listen 10.0.0.3:7400 --peer-listen 10.0.0.3:7401 --join 10.0.0.1:7400; stop node-3',
     ],
   },
-  'docs/nats.md': { before: ['', 'stop one', 'export KVORUM_ENDPOINTS=10.0.0.1:7400'] },
-  'docs/operations.md': {
+  'docs/operations/nats.md': { before: ['', 'stop one', 'export KVORUM_ENDPOINTS=10.0.0.1:7400'] },
+  'docs/operations/deploy.md': {
     before: [
       'founders 2 3',
       '',

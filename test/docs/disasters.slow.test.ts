@@ -1,4 +1,7 @@
-/** Reproduces each disaster in docs/disasters.md on fresh nodes, and recovers with the page's commands. */
+/**
+ * Reproduces each disaster in docs/operations/disaster_recovery.md on fresh nodes, and recovers with the
+ * page's commands.
+ */
 // waits: for nodes to start and to elect
 import * as assert from 'uvu/assert';
 import { killAll } from '../end_to_end/processes.ts';
@@ -6,7 +9,7 @@ import { test } from '../suite.ts';
 import { type Block, blocksOf, textOf } from './blocks.ts';
 import { type PageSetting, runPage, skipUnlessPagesRun } from './page_shell.ts';
 
-const PAGE = 'docs/disasters.md';
+const PAGE = 'docs/operations/disaster_recovery.md';
 
 /** Returns the shell blocks in the section with this heading. */
 function blocksBelow(heading: string): Block[] {

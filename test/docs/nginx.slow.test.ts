@@ -61,7 +61,7 @@ if (binaries !== undefined) {
       ],
     });
     await server.whenLed(10_000);
-    const manual = blocksOf('docs/rest.md')
+    const manual = blocksOf('docs/reference/rest.md')
       .find(({ language }) => language === 'nginx')!
       .text.replace('127.0.0.1:7400', server.clientAddress)
       .replace(':8080', `:${manualPort}`);

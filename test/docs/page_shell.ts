@@ -105,7 +105,7 @@ export async function runPage(
     KVORUM_ENDPOINTS: `${here}:7400`,
     KVORUM_DOOR_CLIENT_LISTEN: `${here}:7400`,
     KVORUM_DOOR_PEER_LISTEN: `${here}:7401`,
-    KVORUM_DOOR_ETCD_LISTEN: page === 'docs/etcd_compatibility.md' ? `${here}:2379` : 'none',
+    KVORUM_DOOR_ETCD_LISTEN: page === 'docs/reference/etcd.md' ? `${here}:2379` : 'none',
   };
   try {
     await promisify(execFile)('bash', ['-c', script], { env, timeout: LIMIT_MS });

@@ -20,7 +20,7 @@ const LIMIT_MS = 30_000;
 /** Pages whose programs are covered by other tests. */
 const TESTED_ELSEWHERE: Readonly<Record<string, string>> = {
   'README.md': 'docs/readme.slow.test.ts',
-  'docs/testing_your_app.md': 'sim/your_app',
+  'docs/guide/testing_your_app.md': 'sim/your_app',
 };
 
 const directory = temporaryDirectory();
@@ -69,7 +69,7 @@ async function run({ page, line, text }: Block): Promise<void> {
 
 for (const page of PAGES.filter((name) => TESTED_ELSEWHERE[name] === undefined)) {
   const blocks = blocksOf(page).filter(({ language }) => language === 'ts' || language === 'js');
-  if (blocks.length === 0 || (page === 'docs/nats.md' && binaries === undefined)) continue;
+  if (blocks.length === 0 || (page === 'docs/operations/nats.md' && binaries === undefined)) continue;
   test(`the programs of ${page}`, async () => {
     for (const { text } of blocks) {
       // A block that starts with a file name is a module that another program runs.

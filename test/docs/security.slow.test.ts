@@ -1,4 +1,6 @@
-/** Runs the commands of docs/security.md, and checks that the clusters they start are secure. */
+/**
+ * Runs the commands of docs/security/authentication.md, and checks that the clusters they start are secure.
+ */
 // needs: etcdctl, curl
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -21,7 +23,7 @@ import { test } from '../suite.ts';
 import { blocksOf } from './blocks.ts';
 import { runPage, skipUnlessPagesRun } from './page_shell.ts';
 
-const PAGE = 'docs/security.md';
+const PAGE = 'docs/security/authentication.md';
 const [first, ...others] = blocksOf(PAGE).filter(({ language }) => language === 'sh');
 const commands = first!.text
   .trim()

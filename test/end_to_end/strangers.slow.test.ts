@@ -102,7 +102,7 @@ test('bad frames after a good greeting end that connection alone', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
   const bystander = await connect({ endpoints: [node.endpoint] });
-  // HELLO: versions 1 to 1, frames up to 1 MiB, a name of one byte (docs/formats/tcp_protocol.md).
+  // HELLO: versions 1 to 1, frames up to 1 MiB, a name of one byte (docs/internals/formats/tcp_protocol.md).
   const greeting = await captureHello(clientPort);
   const frame = (opcode: number, payload: Uint8Array): Buffer => {
     const head = Buffer.alloc(9);

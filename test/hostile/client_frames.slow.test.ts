@@ -1,6 +1,6 @@
 /**
- * Tests malformed client protocol frames (docs/formats/tcp_protocol.md): invalid handshakes, broken framing,
- * and requests that violate their grammar.
+ * Tests malformed client protocol frames (docs/internals/formats/tcp_protocol.md): invalid handshakes, broken
+ * framing, and requests that violate their grammar.
  */
 import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';

@@ -1,6 +1,6 @@
 /**
- * Tests malformed messages sent through a NATS server (docs/formats/nats_protocol.md): calls, their headers
- * and payloads, and byte stream packets.
+ * Tests malformed messages sent through a NATS server (docs/internals/formats/nats_protocol.md): calls, their
+ * headers and payloads, and byte stream packets.
  */
 // needs: nats-server
 import { connect, createInbox, headers, type NatsConnection } from '@nats-io/transport-node';

@@ -1,4 +1,7 @@
-/** Tests the peer port with input from non-peers and from faulty peers (docs/formats/peer_protocol.md). */
+/**
+ * Tests the peer port with input from non-peers and from faulty peers
+ * (docs/internals/formats/peer_protocol.md).
+ */
 import { connect } from 'node:net';
 import {
   FRAME_INTRODUCTION,

@@ -96,8 +96,8 @@ test('panels have their own ids, explain themselves, and lie beside each other',
   }
 });
 
-test('dashboards and rules ask for metrics that docs/metrics.md lists', () => {
-  const known = new Set([...textOf('docs/metrics.md').matchAll(/^\| `(\w+)`/gm)].map((match) => match[1]!));
+test('dashboards and rules ask for metrics that docs/reference/metrics.md lists', () => {
+  const known = new Set([...textOf('docs/reference/metrics.md').matchAll(/^\| `(\w+)`/gm)].map((match) => match[1]!));
   assert.ok(known.size > 100);
   const queries = [
     ...dashboards.flatMap(({ file }) => file.panels.flatMap(({ targets = [] }) => targets)),
@@ -111,7 +111,7 @@ test('dashboards and rules ask for metrics that docs/metrics.md lists', () => {
 });
 
 test('each alert tells what is wrong, and has a section that says what to do', () => {
-  const sections = [...textOf('docs/alerts.md').matchAll(/^### (\w+)\n\n(\*\*Critical\.\*\*\n)?/gm)].map(
+  const sections = [...textOf('docs/operations/alerts.md').matchAll(/^### (\w+)\n\n(\*\*Critical\.\*\*\n)?/gm)].map(
     ([, name, critical]) => `${name} ${critical === undefined ? 'warning' : 'critical'}`,
   );
   assert.equal(
@@ -120,7 +120,7 @@ test('each alert tells what is wrong, and has a section that says what to do', (
   );
   for (const { alert, annotations } of alerts) {
     assert.equal(Object.keys(annotations), ['summary', 'description', 'runbook_url'], alert);
-    assert.is(annotations['runbook_url'], `docs/alerts.md#${alert!.toLowerCase()}`);
+    assert.is(annotations['runbook_url'], `docs/operations/alerts.md#${alert!.toLowerCase()}`);
   }
 });
 

@@ -1,4 +1,4 @@
-/** Tests that the way of a write stays short enough to read (docs/architecture.md). */
+/** Tests that the way of a write stays short enough to read (docs/internals/architecture.md). */
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

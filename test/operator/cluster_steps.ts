@@ -18,7 +18,7 @@ import type { Copy, Position, Site } from './site.ts';
 import { attempt } from './stage.ts';
 
 const HOUR_MS = 3_600_000;
-/** A read at a time may lack the writes of the second before it (docs/data_model.md). */
+/** A read at a time may lack the writes of the second before it (docs/guide/data_model.md). */
 const READ_LAG_MS = 1_000;
 export const CLOCK_OFFSETS_MS = [5_000, -5_000, HOUR_MS, -HOUR_MS, 72 * HOUR_MS];
 

@@ -17,7 +17,7 @@ import { attempt, type Stage } from './stage.ts';
 
 /** The store's clock follows the leader's with a message delay, and slews after a change of leader. */
 const TOLERANCE_MS = 50;
-/** Clocks that differ by less count as equal (docs/upkeep.md). */
+/** Clocks that differ by less count as equal (docs/operations/maintenance.md). */
 const SKEW_MS = 2_000;
 
 /** Without `timeMs` and `revision`: the newest state. */

@@ -1,6 +1,6 @@
 /**
- * Tests `/metrics` on a real server. The values must reflect client activity, and docs/metrics.md must list
- * the metrics.
+ * Tests `/metrics` on a real server. The values must reflect client activity, and docs/reference/metrics.md
+ * must list the metrics.
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -184,8 +184,8 @@ test('names of earlier releases are there, as gauges', async () => {
   }
 });
 
-test('docs/metrics.md has a row for each family, and no other', async () => {
-  const page = readFileSync(fileURLToPath(new URL('../../../docs/metrics.md', import.meta.url)), 'utf8');
+test('docs/reference/metrics.md has a row for each family, and no other', async () => {
+  const page = readFileSync(fileURLToPath(new URL('../../../docs/reference/metrics.md', import.meta.url)), 'utf8');
   const families = [...(await scrape()).families()].filter(([, { help }]) => !help.startsWith('Old name of'));
   const rows = new Map(
     [...page.matchAll(/^\| `(\w+)` *\| (gauge|counter|histogram) *\| ([^|]*?) *\| (.*?) *\|$/gm)].map(

@@ -229,8 +229,8 @@ test('the pool keeps no more than it may, drops memories that grew far, and refu
 });
 
 /**
- * Worker source that walks skip list level 0 using the layout in docs/formats/memtable.md. It never calls the
- * writer's WASM instance.
+ * Worker source that walks skip list level 0 using the layout in docs/internals/formats/memtable.md. It never
+ * calls the writer's WASM instance.
  */
 const READER_SOURCE = `
 const { parentPort, workerData } = require('node:worker_threads');

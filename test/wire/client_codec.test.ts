@@ -331,7 +331,7 @@ test('the example of the protocol document is what the code writes', () => {
       encodeError(writer, new KvError('NOT_LEADER', 'node 2 leads', { details })),
     ),
   ];
-  const page = readFileSync('docs/formats/tcp_protocol.md', 'utf8');
+  const page = readFileSync('docs/internals/formats/tcp_protocol.md', 'utf8');
   const example = page.slice(page.indexOf('## Example'));
   const documented = [...example.matchAll(/^ {2}((?:[0-9a-f]{2} ?)+)$/gm)].map((match) => match[1]);
   assert.equal(documented, frames);

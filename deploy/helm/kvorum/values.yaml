@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how a cluster is installed, upgraded, scaled and repaired with these values.
+# docs/operations/kubernetes.md explains how a cluster is installed, upgraded, scaled and repaired with these values.
 
 image:
   # Where you have pushed what `docker build .` made.
@@ -84,11 +84,11 @@ metrics:
     enabled: false
     interval: 30s
     labels: {}
-  # The alerts of docs/alerts.md.
+  # The alerts of docs/operations/alerts.md.
   prometheusRule:
     enabled: false
     labels: {}
-    # Stands before docs/alerts.md#..., where each alert is explained: https://wiki.example.com/kvorum/
+    # Stands before docs/operations/alerts.md#..., where each alert is explained: https://wiki.example.com/kvorum/
     runbookPrefix: ""
 
 # A continuous backup: `kvorum backup start`.

@@ -1,5 +1,6 @@
 /**
- * The door that serves clients through a NATS server. docs/formats/nats_protocol.md specifies its protocol.
+ * The door that serves clients through a NATS server. docs/internals/formats/nats_protocol.md specifies its
+ * protocol.
  */
 
 import { KvError } from '../../foundation/errors.ts';

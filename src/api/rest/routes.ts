@@ -1,4 +1,4 @@
-/** All routes of the REST door. docs/rest.md shows how they are used. */
+/** All routes of the REST door. docs/reference/rest.md shows how they are used. */
 
 import { openApiDocument } from './openapi.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';

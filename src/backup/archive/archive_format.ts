@@ -1,6 +1,6 @@
 /**
- * Object names in a backup archive (docs/formats/archive.md). The names alone determine which points in time
- * can be restored.
+ * Object names in a backup archive (docs/internals/formats/archive.md). The names alone determine which
+ * points in time can be restored.
  *
  *     generations/G/log/FIRST-LAST.rREVISION.tFROM-TO.eTERM.log
  *     generations/G/snapshots/INDEX.rREVISION.tTIME.eTERM.snapshot

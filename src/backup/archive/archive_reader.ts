@@ -93,7 +93,7 @@ export class ArchiveReader {
   }
 
   /**
-   * Streams the snapshot file, including its trailer (docs/formats/snapshot.md).
+   * Streams the snapshot file, including its trailer (docs/internals/formats/snapshot.md).
    * @throws KvError CORRUPT, NOT_FOUND
    */
   async *snapshot(snapshot: ArchivedSnapshot): AsyncGenerator<Uint8Array, void, undefined> {

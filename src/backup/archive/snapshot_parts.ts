@@ -17,7 +17,7 @@ const schema = z.object({
   term: nonNegativeInt,
   revision: nonNegativeInt,
   timeMs: nonNegativeInt,
-  /** The size of the snapshot file, including its trailer (docs/formats/snapshot.md). */
+  /** The size of the snapshot file, including its trailer (docs/internals/formats/snapshot.md). */
   sizeBytes: nonNegativeInt,
   /** Names of the parts in order, and how many bytes of the file each holds. */
   parts: z.array(z.object({ name: z.string(), sizeBytes: nonNegativeInt })).min(1),
@@ -51,7 +51,7 @@ function parseJson(name: string, content: Uint8Array): unknown {
   }
 }
 
-/** Bytes of the snapshot file that may follow its footer (docs/formats/snapshot.md). */
+/** Bytes of the snapshot file that may follow its footer (docs/internals/formats/snapshot.md). */
 const MAX_TRAILER_BYTES = 512 + 32;
 
 /** Fetches a part. The result must have the listed size. */

@@ -43,7 +43,7 @@ interface ShowFlags {
 export function addAuditCommands(program: Command): void {
   const audit = program
     .command('audit')
-    .description('check and read the audit log of a node (docs/audit.md)');
+    .description('check and read the audit log of a node (docs/security/audit.md)');
   const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
 
   const verifyCommand = audit
@@ -187,7 +187,10 @@ function toUserError(error: unknown): unknown {
   });
 }
 
-/** The record fields from docs/formats/audit.md. They are typed `unknown` because the file is untrusted. */
+/**
+ * The record fields from docs/internals/formats/audit.md. They are typed `unknown` because the file is
+ * untrusted.
+ */
 interface Fields {
   readonly time?: unknown;
   readonly event?: unknown;

@@ -29,7 +29,7 @@ interface Flags {
 export function addCheckHistory(program: Command): void {
   program
     .command('check-history')
-    .description('is a recorded history of operations linearizable? (docs/formats/history.md)')
+    .description('is a recorded history of operations linearizable? (docs/internals/formats/history.md)')
     .argument('<file>', 'the history, as JSON lines; - for standard input')
     .option('--model <model>', 'register, cas-register, kv or txn (default: what the operations are)')
     .option('--time-limit <seconds>', 'how long to search before the verdict is "undecided"', '60')

@@ -1,6 +1,6 @@
 /**
  * `kvorum upgrade status` and `finish`: monitor and complete an upgrade to the next release
- * (docs/upgrading.md).
+ * (docs/operations/upgrading.md).
  */
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';

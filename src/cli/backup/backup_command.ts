@@ -1,6 +1,6 @@
 /**
- * `kvorum backup`: continuous backups of a running cluster (docs/backup.md). `start` archives until it is
- * stopped. The other commands access the archive directly and need no running node.
+ * `kvorum backup`: continuous backups of a running cluster (docs/operations/backup_and_restore.md). `start`
+ * archives until it is stopped. The other commands access the archive directly and need no running node.
  */
 
 import { createHash } from 'node:crypto';

@@ -1,6 +1,6 @@
 /**
- * Generates docs/configuration.md from the config schema, and docs/errors.md from the error codes and their
- * guide. `npm run docs` writes the pages, and a test checks that they are current.
+ * Generates docs/reference/configuration.md from the config schema, and docs/reference/errors.md from the
+ * error codes and their guide. `npm run docs` writes the pages, and a test checks that they are current.
  */
 
 import { ERROR_CODES, type ErrorCode } from '../../foundation/errors.ts';

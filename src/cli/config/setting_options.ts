@@ -139,7 +139,7 @@ const OPTIONS = {
   auditDir: {
     flags: '--audit-dir <directory>',
     setting: ['audit', 'directory'],
-    about: 'record who does what in files there (docs/audit.md)',
+    about: 'record who does what in files there (docs/security/audit.md)',
   },
   probeListen: {
     flags: '--probe-listen <host:port>',

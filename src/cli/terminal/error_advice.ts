@@ -1,5 +1,5 @@
 /**
- * The meaning of and remedy for each error code, used in CLI messages and docs/errors.md.
+ * The meaning of and remedy for each error code, used in CLI messages and docs/reference/errors.md.
  *
  * The remedy under an error is chosen by its cause and the command. The remedy of the error code is the
  * fallback: it assumes that a client has called a node.

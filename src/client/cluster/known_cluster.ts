@@ -1,6 +1,6 @@
 /**
  * The cluster that a client is bound to, and how it is chosen among endpoints that disagree
- * (docs/decisions/0023_a_history_has_an_identity.md).
+ * (docs/internals/decisions/0023_a_history_has_an_identity.md).
  *
  * Invariants:
  * - A client is bound once. It never moves to another cluster or history, because its sessions, watches and

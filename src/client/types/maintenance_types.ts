@@ -1,4 +1,7 @@
-/** Public API types for maintenance: compaction, hashes, alarms, quotas and snapshots (docs/upkeep.md). */
+/**
+ * Public API types for maintenance: compaction, hashes, alarms, quotas and snapshots
+ * (docs/operations/maintenance.md).
+ */
 import type { AlarmType } from '../../kv/model/command.ts';
 import type { CallOptions } from './call_types.ts';
 
@@ -122,7 +125,7 @@ export type StoreUpkeep = StoreMaintenance;
 
 /**
  * A streamed snapshot of the whole store at one revision. Save it to a file for `kvorum restore`
- * (docs/formats/snapshot.md).
+ * (docs/internals/formats/snapshot.md).
  */
 export interface StoreSnapshot {
   readonly revision: number;

@@ -27,7 +27,7 @@ export interface ReadCallOptions extends CallOptions {
   /** Reads at this revision, which must not be compacted. */
   readonly revision?: number | undefined;
   /**
-   * Reads at this Unix time in milliseconds on the store's clock (docs/data_model.md). The time must be
+   * Reads at this Unix time in milliseconds on the store's clock (docs/guide/data_model.md). The time must be
    * within the retained history. The read waits for a time up to one second ahead, and fails with
    * FUTURE_REVISION beyond that. Cannot be combined with `revision`.
    */

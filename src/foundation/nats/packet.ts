@@ -1,5 +1,6 @@
 /**
- * Packet codec for byte streams over a message bus. See docs/formats/nats_protocol.md for the protocol.
+ * Packet codec for byte streams over a message bus. See docs/internals/formats/nats_protocol.md for the
+ * protocol.
  *
  *     packet := kind:u8 stream:u48le body
  *       1 open    version:u8 window:u32le      opens a stream, with the dialer's receive window

@@ -1,4 +1,7 @@
-/** The NATS subjects of a cluster. docs/formats/nats_protocol.md lists them with the required permissions. */
+/**
+ * The NATS subjects of a cluster. docs/internals/formats/nats_protocol.md lists them with the required
+ * permissions.
+ */
 
 /** Queue group for requests that any node can serve. */
 export const QUEUE_GROUP = 'kvorum';

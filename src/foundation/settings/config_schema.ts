@@ -1,8 +1,8 @@
 /**
  * The schema of all node settings, with their allowed values, defaults and descriptions.
  *
- * Invariant: every setting has a `describe` text. docs/configuration.md and `kvorum config docs` are
- * generated from these.
+ * Invariant: every setting has a `describe` text. docs/reference/configuration.md and `kvorum config docs`
+ * are generated from these.
  */
 import * as z from 'zod';
 import { isNatsName, isPeerAddress, parseAddress } from '../address.ts';
@@ -586,7 +586,10 @@ function isProbeListen(listen: string): boolean {
   }
 }
 
-/** Settings for health probes and graceful shutdown behind Kubernetes or a load balancer (docs/probes.md). */
+/**
+ * Settings for health probes and graceful shutdown behind Kubernetes or a load balancer
+ * (docs/operations/probes.md).
+ */
 const probes = z.strictObject({
   listen: z
     .string()
@@ -607,7 +610,9 @@ export type ProbeSettings = z.infer<typeof probes>;
 
 const yesNoSetting = (description: string) => z.enum(['no', 'yes']).default('no').describe(description);
 
-/** Settings of the audit log (docs/audit.md): what is recorded, where, and how much of it is kept. */
+/**
+ * Settings of the audit log (docs/security/audit.md): what is recorded, where, and how much of it is kept.
+ */
 const audit = z.strictObject({
   directory: z
     .string()
@@ -646,7 +651,7 @@ const audit = z.strictObject({
 
 export type AuditSettings = z.infer<typeof audit>;
 
-/** Settings of a node that a continuous backup reads from (docs/backup.md). */
+/** Settings of a node that a continuous backup reads from (docs/operations/backup_and_restore.md). */
 const backup = z.strictObject({
   retainLogBytes: number(
     0,
@@ -656,7 +661,7 @@ const backup = z.strictObject({
   ),
 });
 
-/** Settings of upgrades from one release to the next (docs/upgrading.md). */
+/** Settings of upgrades from one release to the next (docs/operations/upgrading.md). */
 const upgrade = z.strictObject({
   finish: z
     .enum(['automatic', 'manual'])
@@ -666,7 +671,7 @@ const upgrade = z.strictObject({
     ),
 });
 
-/** Logging settings (docs/logs.md): the output format and the slow-call threshold. */
+/** Logging settings (docs/operations/logs.md): the output format and the slow-call threshold. */
 const log = z.strictObject({
   format: z
     .enum(['auto', 'text', 'json'])

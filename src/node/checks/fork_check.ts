@@ -1,6 +1,6 @@
 /**
  * Compares this node's lineage with those of its peers, and keeps Raft traffic of another history out
- * (docs/decisions/0023_a_history_has_an_identity.md).
+ * (docs/internals/decisions/0023_a_history_has_an_identity.md).
  *
  * Invariants:
  * - The lineage is the first frame on every connection, so a fork is known before the peer's Raft messages.

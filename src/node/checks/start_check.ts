@@ -10,7 +10,7 @@
  *
  * Normally a majority including this node is enough. A founding member's first start needs more, because new
  * peers have no history: the responders must intersect every majority that it could have belonged to. With
- * three founders, that is both peers. See docs/decisions/0020_a_member_that_has_forgotten.md.
+ * three founders, that is both peers. See docs/internals/decisions/0020_a_member_that_has_forgotten.md.
  *
  * Invariants:
  * - A response is compared with this node's state when it arrives, so a late one causes no false alarm.

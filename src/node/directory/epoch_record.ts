@@ -1,6 +1,6 @@
 /**
  * Persists this node's epoch and each other voter's latest known epoch in `epochs.json`
- * (docs/formats/epochs.md).
+ * (docs/internals/formats/epochs.md).
  *
  * A node begins a new epoch at each start and periodically while running. An epoch is an incrementing number
  * plus a random mark. The node persists it before announcing it, and peers persist it before replying. A

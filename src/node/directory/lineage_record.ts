@@ -1,6 +1,6 @@
 /**
- * Keeps this node's lineage (wire/messages/lineage.ts) in `lineage.json` (docs/formats/lineage.md), so that
- * the marks of its terms outlive log compaction.
+ * Keeps this node's lineage (wire/messages/lineage.ts) in `lineage.json` (docs/internals/formats/lineage.md),
+ * so that the marks of its terms outlive log compaction.
  *
  * Invariants:
  * - The file is evidence, not data. If it is missing, damaged or stale, the node starts and knows less.

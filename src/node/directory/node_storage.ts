@@ -5,8 +5,8 @@
  *     node.json        the node's identity (identity.ts)
  *     release.json     the newest release that has opened the directory (last_release.ts)
  *     lineage.json     the identity of the history (lineage_record.ts)
- *     log/             the Raft log (docs/formats/log.md)
- *     log.durable      the log's last known durable position (docs/formats/log.md)
+ *     log/             the Raft log (docs/internals/formats/log.md)
+ *     log.durable      the log's last known durable position (docs/internals/formats/log.md)
  *     tree/            the LSM tree's files
  *     tree.damaged-N/  trees that failed to open and were set aside (damaged_storage.ts)
  *     applied.state    backup of the tree's applied state (applied_state_backup.ts)

@@ -192,7 +192,7 @@ interface Circuit {
  * circuit opens and allows one probe call per second until the peer responds.
  *
  * A disconnected peer needs no breaker, because the transport fails the send immediately
- * (docs/decisions/0018_a_circuit_breaker_of_our_own.md).
+ * (docs/internals/decisions/0018_a_circuit_breaker_of_our_own.md).
  *
  * Invariants:
  * - Any response, even an error or a late one, closes the circuit immediately. So does a disconnect.

@@ -1,5 +1,6 @@
 /**
- * The line format and hash chain of the audit log (docs/formats/audit.md), and the signatures of its heads.
+ * The line format and hash chain of the audit log (docs/internals/formats/audit.md), and the signatures of
+ * its heads.
  *
  *     line := '{"sequence":' N ',' fields ',"hash":"' HASH '"}' LF
  *     HASH := SHA-256(hash of the previous line, as text; the line up to ',"hash":')

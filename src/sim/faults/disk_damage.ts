@@ -29,9 +29,9 @@ interface FileInfo {
  * missing tree.
  *
  * Corruption at the very end of the log is indistinguishable from a torn write, so recovery truncates it
- * (docs/formats/log.md, "What stays ambiguous"). Such a silent loss could let a quorum elect a leader that
- * lacks the entry. The log is therefore damaged only where the offline check detects it. In other files, any
- * byte may be hit.
+ * (docs/internals/formats/log.md, "What stays ambiguous"). Such a silent loss could let a quorum elect a
+ * leader that lacks the entry. The log is therefore damaged only where the offline check detects it. In other
+ * files, any byte may be hit.
  *
  * Applies a damage step. Returns a description, or undefined if nothing could be damaged.
  * REQUIRES: no process is using the disk, and access from outside a process has no simulated latency.
@@ -200,7 +200,7 @@ const epochsSchema = z.looseObject({
   peers: z.array(z.looseObject({ id: z.number(), number: z.number() })),
 });
 
-/** Reads a node's epochs file (docs/formats/epochs.md), or returns undefined if it is missing. */
+/** Reads a node's epochs file (docs/internals/formats/epochs.md), or returns undefined if it is missing. */
 export async function readEpochs(
   disk: MemoryDisk,
   path: string,

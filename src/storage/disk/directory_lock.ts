@@ -2,7 +2,7 @@
  * Locks a directory exclusively across processes, containers that share a volume, and hosts that share it
  * over NFS.
  *
- * The LOCK file (docs/formats/lock.md) carries a kernel file lock and identifies the holder.
+ * The LOCK file (docs/internals/formats/lock.md) carries a kernel file lock and identifies the holder.
  * The directory itself carries one too, which removing LOCK does not lift.
  * If file locks are unavailable, a socket in the directory is used instead. The kernel
  * releases all when the holder dies, so leftover files never block a store.
@@ -473,7 +473,8 @@ function thisProcess(): Omit<Holder, 'lock'> {
 }
 
 /**
- * Reads the holder recorded in LOCK (docs/formats/lock.md) and checks whether that process is still running.
+ * Reads the holder recorded in LOCK (docs/internals/formats/lock.md) and checks whether that process is still
+ * running.
  *
  * Invariant: a process is reported as dead only if that is certain.
  *

@@ -1,5 +1,5 @@
 /**
- * The on-disk Raft log, which is the store's only write-ahead log. See docs/formats/log.md.
+ * The on-disk Raft log, which is the store's only write-ahead log. See docs/internals/formats/log.md.
  *
  * Invariants:
  * - Appended entries are readable immediately. Appends resolve in order, once the durability mode is met.

@@ -102,7 +102,10 @@ export class Memtable extends MemtableReads implements Run {
   get memoryBytes(): number {
     return this.mem.memory.buffer.byteLength;
   }
-  /** The memory itself, for readers in other threads (docs/formats/memtable.md). They never write to it. */
+  /**
+   * The memory itself, for readers in other threads (docs/internals/formats/memtable.md). They never write to
+   * it.
+   */
   get sharedMemory(): WasmMemory {
     return this.mem.memory;
   }

@@ -5,7 +5,7 @@
  * allocation.
  *
  * Invariants:
- * - Reads write only to their own thread's scratch slot (docs/formats/memtable.md).
+ * - Reads write only to their own thread's scratch slot (docs/internals/formats/memtable.md).
  * - Returned views are valid until the memtable is reset.
  * - While another thread writes, only reads at a published revision are consistent. The counters may reflect
  *   a partial write.

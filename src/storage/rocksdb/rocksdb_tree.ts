@@ -1,6 +1,6 @@
 /**
- * Implements `Tree` on RocksDB (level-rocksdb 5, optional). See docs/formats/rocksdb_tree.md for rows and
- * directories.
+ * Implements `Tree` on RocksDB (level-rocksdb 5, optional). See docs/internals/formats/rocksdb_tree.md for
+ * rows and directories.
  *
  * Invariants:
  * - A flush is atomic although it may span many batches. Its row keys carry the flush ID, and its last batch

@@ -1,6 +1,6 @@
 /**
- * The export and import format for snapshots: the file from docs/formats/snapshot.md, optionally followed by
- * the checksum trailer that etcd clients expect.
+ * The export and import format for snapshots: the file from docs/internals/formats/snapshot.md, optionally
+ * followed by the checksum trailer that etcd clients expect.
  *
  *     portable := file [padding sha256]
  *     padding  := zeros up to a multiple of 512 bytes

@@ -1,5 +1,5 @@
 /**
- * The snapshot file format (docs/formats/snapshot.md). All integers are little-endian.
+ * The snapshot file format (docs/internals/formats/snapshot.md). All integers are little-endian.
  *
  *     file    := header block* footer
  *     header  := magic "KVSNAP\r\n"  version:u16 (1)  reserved:u16 (0)  stateLength:u32

@@ -1,9 +1,9 @@
 /**
  * Kvorum's native LSM tree: immutable sorted tables in levels, flushed from memtables and compacted in the
- * background (docs/decisions/0009_leveled_compaction.md).
+ * background (docs/internals/decisions/0009_leveled_compaction.md).
  *
  *     MANIFEST    the list of tables and the applied state that they cover (manifest.ts)
- *     tables/     the table files (docs/formats/table.md)
+ *     tables/     the table files (docs/internals/formats/table.md)
  *
  * Invariants:
  * - A flush is atomic, and durable once it resolves: it syncs the tables and their directory, then replaces

@@ -1,6 +1,6 @@
 /**
- * Wire encoding of client protocol payloads. See docs/formats/tcp_protocol.md for the full protocol and
- * client_frames.ts for framing.
+ * Wire encoding of client protocol payloads. See docs/internals/formats/tcp_protocol.md for the full protocol
+ * and client_frames.ts for framing.
  *
  *     hello   := 'KVRM' minVersion:u8 maxVersion:u8 maxFrameBytes:varint name:string ...
  *     welcome := 'KVRM' version:u8 nodeId:varint leader:varint clusterId:u64 limit:varint{9} ...

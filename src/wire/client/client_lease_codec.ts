@@ -1,7 +1,7 @@
 /**
- * Wire encoding of lease requests and responses (docs/formats/tcp_protocol.md). Each request follows its
- * frame's timeout field. Grants and revokes are sent as session commands instead, so that retries are
- * deduplicated.
+ * Wire encoding of lease requests and responses (docs/internals/formats/tcp_protocol.md). Each request
+ * follows its frame's timeout field. Grants and revokes are sent as session commands instead, so that retries
+ * are deduplicated.
  *
  *     keepAlive   := lease:u64              response: revision:varint ttlMs:varint
  *     timeToLive  := lease:u64 keys:bool    response: revision:varint lease:u64 ttlMs:varint

@@ -1,6 +1,6 @@
 /**
- * Wire encoding of maintenance requests and responses (docs/formats/tcp_protocol.md). Each request follows
- * its frame's timeout field.
+ * Wire encoding of maintenance requests and responses (docs/internals/formats/tcp_protocol.md). Each request
+ * follows its frame's timeout field.
  *
  *     compact     := revision:varint physical:bool             response: revision:varint
  *     hash        := revision:varint compactRevision:varint    response: keyHash

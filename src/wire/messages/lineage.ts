@@ -1,5 +1,5 @@
 /**
- * The identity of a history (docs/decisions/0023_a_history_has_an_identity.md).
+ * The identity of a history (docs/internals/decisions/0023_a_history_has_an_identity.md).
  *
  * Raft identifies an entry by index and term. That holds only while no member loses state: a cluster that is
  * bootstrapped again or rolled back reuses both. So the entry that opens a term carries a random mark, and

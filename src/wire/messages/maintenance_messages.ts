@@ -1,6 +1,6 @@
 /**
- * Request and response types of the maintenance API (docs/operations.md). Encoded by maintenance_codec.ts and
- * client_maintenance_codec.ts.
+ * Request and response types of the maintenance API (docs/operations/deploy.md). Encoded by
+ * maintenance_codec.ts and client_maintenance_codec.ts.
  */
 
 import type { Alarm, QuotaLimits } from '../../kv/model/command.ts';
@@ -100,7 +100,7 @@ export interface MemberUpgrade {
    */
   readonly problem: string;
 }
-/** Progress of a cluster's rolling upgrade (docs/upgrading.md). */
+/** Progress of a cluster's rolling upgrade (docs/operations/upgrading.md). */
 export interface UpgradeStatus {
   /** The active feature level. Newer features stay disabled, so that nodes at this level can participate. */
   readonly level: number;

@@ -1,6 +1,6 @@
 /**
- * Checks docs/formats/nats_protocol.md: its example client runs with the listed permissions, and its tables
- * list every call.
+ * Checks docs/internals/formats/nats_protocol.md: its example client runs with the listed permissions, and
+ * its tables list every call.
  */
 // needs: nats-server
 
@@ -17,7 +17,7 @@ import { blocksOf, ROOT, textOf } from '../../docs/blocks.ts';
 import { test } from '../../suite.ts';
 import { NatsLab } from './nats_lab.ts';
 
-const PAGE = 'docs/formats/nats_protocol.md';
+const PAGE = 'docs/internals/formats/nats_protocol.md';
 const binaries = requireBinaries(['nats-server']);
 
 test('the tables name every call, and none that does not exist', () => {

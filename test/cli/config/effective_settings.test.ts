@@ -139,9 +139,9 @@ test('what is printed as YAML means the same when it is read again', async () =>
   );
 });
 
-test('docs/configuration.md and errors.md are current: `npm run docs` writes them', () => {
+test('docs/reference/configuration.md and errors.md are current: `npm run docs` writes them', () => {
   const written = (name: string): string =>
-    readFileSync(new URL(`../../../../docs/${name}.md`, import.meta.url), 'utf8');
+    readFileSync(new URL(`../../../../docs/reference/${name}.md`, import.meta.url), 'utf8');
   assert.is(written('configuration'), settingsPage());
   assert.is(written('errors'), errorsPage());
 });

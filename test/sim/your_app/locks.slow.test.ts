@@ -1,6 +1,6 @@
 /**
- * Runs the example from docs/testing_your_app.md. The simulator must find the bug in the naive lock, and none
- * in the fenced lock.
+ * Runs the example from docs/guide/testing_your_app.md. The simulator must find the bug in the naive lock,
+ * and none in the fenced lock.
  */
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -83,12 +83,12 @@ test('the fenced lock loses none', async () => {
 
 test('the page shows this code', () => {
   const root = join(dirname(fileURLToPath(import.meta.url)), '..', '..', '..', '..');
-  const page = readFileSync(join(root, 'docs', 'testing_your_app.md'), 'utf8');
+  const page = readFileSync(join(root, 'docs', 'guide', 'testing_your_app.md'), 'utf8');
   const source = readFileSync(join(root, 'test', 'sim', 'your_app', 'locks.ts'), 'utf8');
   for (const name of ['addNaively', 'addFenced']) {
     const from = source.indexOf(`export async function ${name}`);
     const code = source.slice(from, source.indexOf('\n}\n', from) + 2);
-    assert.ok(page.includes(code), `docs/testing_your_app.md shows another ${name}`);
+    assert.ok(page.includes(code), `docs/guide/testing_your_app.md shows another ${name}`);
   }
 });
 

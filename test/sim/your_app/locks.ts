@@ -1,5 +1,6 @@
 /**
- * The example from docs/testing_your_app.md: two application-level locks, one subtly broken and one correct.
+ * The example from docs/guide/testing_your_app.md: two application-level locks, one subtly broken and one
+ * correct.
  */
 import type { KeyEntry, Store } from '../../../src/index.ts';
 

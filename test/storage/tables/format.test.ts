@@ -287,7 +287,7 @@ function hashesOf(builder: BlockBuilder, keys: readonly Uint8Array[]): Buffer {
 
 /**
  * Returns whether the filter may contain a hash. Implemented independently from the description in
- * docs/formats/table.md.
+ * docs/internals/formats/table.md.
  */
 function filterHas(bits: Uint8Array, blocks: number, hash: bigint): boolean {
   const block = Number(((hash >> 32n) * BigInt(blocks)) >> 32n);

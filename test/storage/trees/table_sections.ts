@@ -1,4 +1,7 @@
-/** Computes the section offsets of intact table and manifest files (docs/formats/table.md, manifest.ts). */
+/**
+ * Computes the section offsets of intact table and manifest files (docs/internals/formats/table.md,
+ * manifest.ts).
+ */
 import type { Section } from './tree_subject.ts';
 
 const FOOTER_BYTES = 64;

@@ -1,4 +1,4 @@
-# Alerts for Kvorum, and the recording rules that they share. docs/alerts.md says for each alert what it means and what to do.
+# Alerts for Kvorum, and the recording rules that they share. docs/operations/alerts.md says for each alert what it means and what to do.
 #
 # The name of the nodes' scrape job has to contain "kvorum", that of `kvorum backup` "kvorum" and "backup". One job is one cluster (or one in each namespace).
 # `runbook_url` is the page's path in the package: put the address under which your team reads it in front of it.
@@ -34,7 +34,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no leader: it takes no writes"
           description: No node of {{ $labels.job }} has known a leader for a minute. Most often a majority of the nodes is down or cut off.
-          runbook_url: docs/alerts.md#kvorumnoleader
+          runbook_url: docs/operations/alerts.md#kvorumnoleader
       - alert: KvorumClusterUnreachable
         # Service discovery drops the target of a pod that is gone: `up` is then absent, not 0.
         # To alert for longer than a day, put the job's name into the last line and uncomment it. The chart does so.
@@ -49,7 +49,7 @@ groups:
         annotations:
           summary: No node of {{ $labels.job }} answers
           description: For five minutes, all targets of {{ $labels.job }} have been down or missing.
-          runbook_url: docs/alerts.md#kvorumclusterunreachable
+          runbook_url: docs/operations/alerts.md#kvorumclusterunreachable
       - alert: KvorumNodeDown
         expr: up{job=~".*kvorum.*", job!~".*backup.*"} == 0
         for: 2m
@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} is down
           description: Prometheus has not reached {{ $labels.instance }} for two minutes.
-          runbook_url: docs/alerts.md#kvorumnodedown
+          runbook_url: docs/operations/alerts.md#kvorumnodedown
       - alert: KvorumNodeMissing
         expr: |
           max without (instance, pod) (sum without (role) (kvorum_raft_members))
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: Prometheus does not watch all {{ $value }} members of {{ $labels.job }}
           description: The cluster has {{ $value }} members, and Prometheus knows fewer targets. A member was never started again, or is missing in the scrape configuration.
-          runbook_url: docs/alerts.md#kvorumnodemissing
+          runbook_url: docs/operations/alerts.md#kvorumnodemissing
       - alert: KvorumNodeCutOff
         expr: |
           kvorum_has_leader == 0
@@ -82,7 +82,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} does not reach the leader
           description: "{{ $labels.instance }} runs, but has not known a leader for two minutes, while other nodes have one."
-          runbook_url: docs/alerts.md#kvorumnodecutoff
+          runbook_url: docs/operations/alerts.md#kvorumnodecutoff
       - alert: KvorumManyLeaderChanges
         expr: max without (instance, pod) (increase(kvorum_raft_leader_changes_total[15m])) >= 4
         for: 5m
@@ -91,7 +91,7 @@ groups:
         annotations:
           summary: The leader of {{ $labels.job }} changes often
           description: The nodes have seen {{ $value | printf "%.0f" }} changes of the leader in 15 minutes. Each one stops writes for a moment.
-          runbook_url: docs/alerts.md#kvorummanyleaderchanges
+          runbook_url: docs/operations/alerts.md#kvorummanyleaderchanges
       - alert: KvorumProposalsFailing
         expr: job:kvorum_raft_proposals_failed:ratio_rate5m > 0.01
         for: 10m
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the writes to {{ $labels.job }} fail"
           description: Commands of clients are not committed, or not in time.
-          runbook_url: docs/alerts.md#kvorumproposalsfailing
+          runbook_url: docs/operations/alerts.md#kvorumproposalsfailing
       - alert: KvorumAlarm
         expr: max without (instance, pod) (kvorum_alarms) > 0
         labels:
@@ -108,7 +108,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has the alarm {{ $labels.type }}: it rejects writes"
           description: The alarm {{ $labels.type }} holds on all nodes until its cause is gone.
-          runbook_url: docs/alerts.md#kvorumalarm
+          runbook_url: docs/operations/alerts.md#kvorumalarm
 
   - name: kvorum-node
     rules:
@@ -119,7 +119,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} restarts again and again
           description: "{{ $labels.instance }} has restarted {{ $value }} times in an hour."
-          runbook_url: docs/alerts.md#kvorumnoderestarts
+          runbook_url: docs/operations/alerts.md#kvorumnoderestarts
       - alert: KvorumFsyncSlow
         expr: instance:kvorum_log_fsync_duration_seconds:p99_rate5m > 0.5
         for: 10m
@@ -128,7 +128,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is slow
           description: One of a hundred syncs of the log takes {{ $value | humanizeDuration }} or longer. Every write waits for a sync.
-          runbook_url: docs/alerts.md#kvorumfsyncslow
+          runbook_url: docs/operations/alerts.md#kvorumfsyncslow
       - alert: KvorumApplyBacklog
         expr: min_over_time(kvorum_apply_backlog_bytes[5m]) > 16 * 1024 * 1024
         for: 5m
@@ -137,7 +137,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} applies writes too slowly
           description: "{{ $value | humanize1024 }}B of committed entries wait to be applied on {{ $labels.instance }}. Its reads wait for them."
-          runbook_url: docs/alerts.md#kvorumapplybacklog
+          runbook_url: docs/operations/alerts.md#kvorumapplybacklog
       - alert: KvorumWritesThrottled
         expr: |
           count_over_time(kvorum_storage_write_limit_bytes_per_second[15m])
@@ -150,7 +150,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} slows writes down
           description: For {{ $value | humanizePercentage }} of the last 15 minutes, flushes or compaction of {{ $labels.instance }} were behind.
-          runbook_url: docs/alerts.md#kvorumwritesthrottled
+          runbook_url: docs/operations/alerts.md#kvorumwritesthrottled
       - alert: KvorumTablesDamaged
         expr: kvorum_storage_damaged_tables > 0
         for: 15m
@@ -159,7 +159,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} has damaged files
           description: "{{ $labels.instance }} has met damage in {{ $value }} of its tables, and could not repair it from other nodes for 15 minutes."
-          runbook_url: docs/alerts.md#kvorumtablesdamaged
+          runbook_url: docs/operations/alerts.md#kvorumtablesdamaged
       - alert: KvorumClockOffset
         expr: abs(kvorum_clock_offset_seconds) > 2
         for: 10m
@@ -168,7 +168,7 @@ groups:
         annotations:
           summary: The clocks of {{ $labels.instance }} differ by {{ $value | humanizeDuration }}
           description: The store clock differs from the wall clock, so {{ $labels.instance }} rejects reads and restores at a time.
-          runbook_url: docs/alerts.md#kvorumclockoffset
+          runbook_url: docs/operations/alerts.md#kvorumclockoffset
 
   - name: kvorum-disk
     rules:
@@ -184,7 +184,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full
           description: When the free space is used up, {{ $labels.instance }} takes deletes only.
-          runbook_url: docs/alerts.md#kvorumdisknearlyfull
+          runbook_url: docs/operations/alerts.md#kvorumdisknearlyfull
       - alert: KvorumDiskReserveInUse
         expr: kvorum_disk_reserve_in_use == 1
         labels:
@@ -192,7 +192,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full
           description: "{{ $labels.instance }} uses the space that it keeps for a full disk, and takes deletes only."
-          runbook_url: docs/alerts.md#kvorumdiskreserveinuse
+          runbook_url: docs/operations/alerts.md#kvorumdiskreserveinuse
 
   - name: kvorum-backup
     rules:
@@ -204,7 +204,7 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} is {{ $value | humanizeDuration }} behind
           description: Writes of that time are lost if the whole cluster is lost now.
-          runbook_url: docs/alerts.md#kvorumbackupbehind
+          runbook_url: docs/operations/alerts.md#kvorumbackupbehind
       - alert: KvorumBackupFailing
         # Without a lag: one that has not archived anything yet has none.
         expr: kvorum_backup_failing == 1 unless kvorum_backup_lag_seconds > 300
@@ -214,7 +214,7 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} has a problem
           description: "`kvorum backup` on {{ $labels.instance }} has had a problem for ten minutes. Its log says which."
-          runbook_url: docs/alerts.md#kvorumbackupfailing
+          runbook_url: docs/operations/alerts.md#kvorumbackupfailing
       - alert: KvorumBackupStopped
         # The second part and the last line work as in KvorumClusterUnreachable.
         expr: |
@@ -232,7 +232,7 @@ groups:
         annotations:
           summary: Nothing backs up {{ $labels.job }}
           description: No `kvorum backup` has been at work for five minutes.
-          runbook_url: docs/alerts.md#kvorumbackupstopped
+          runbook_url: docs/operations/alerts.md#kvorumbackupstopped
       - alert: KvorumBackupDamaged
         # The second part is for damage that a new archiver finds before its first scrape.
         expr: |
@@ -244,7 +244,7 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} has lost an object
           description: In the last hour, the archiver on {{ $labels.instance }} found an object of the archive damaged or missing.
-          runbook_url: docs/alerts.md#kvorumbackupdamaged
+          runbook_url: docs/operations/alerts.md#kvorumbackupdamaged
       - alert: KvorumBackupGap
         # A gap stays until retention removes it, so only a new one alerts.
         expr: |
@@ -257,7 +257,7 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} has a new gap
           description: The moments within the gap cannot be restored. `kvorum backup status` lists them.
-          runbook_url: docs/alerts.md#kvorumbackupgap
+          runbook_url: docs/operations/alerts.md#kvorumbackupgap
 
   - name: kvorum-security
     rules:
@@ -268,7 +268,7 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} for {{ $labels.use }} expires in {{ $value | humanizeDuration }}
           description: When it has expired, {{ $labels.use }} no longer connect to {{ $labels.instance }}.
-          runbook_url: docs/alerts.md#kvorumcertificateexpiring
+          runbook_url: docs/operations/alerts.md#kvorumcertificateexpiring
       - alert: KvorumAuditLogFailing
         expr: kvorum_audit_failing == 1
         for: 1m
@@ -277,4 +277,4 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} cannot write its audit log
           description: Calls are rejected or missing in the audit log, as `audit` in the settings says.
-          runbook_url: docs/alerts.md#kvorumauditlogfailing
+          runbook_url: docs/operations/alerts.md#kvorumauditlogfailing

@@ -129,8 +129,8 @@ function shortHash({ hash }: KeyHash): number {
 }
 
 /**
- * Yields a portable snapshot (docs/formats/snapshot.md), followed by the checksum that etcd clients expect.
- * Leaving the loop closes the snapshot's file.
+ * Yields a portable snapshot (docs/internals/formats/snapshot.md), followed by the checksum that etcd clients
+ * expect. Leaving the loop closes the snapshot's file.
  */
 async function* snapshotParts(
   service: Service,

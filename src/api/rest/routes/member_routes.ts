@@ -1,6 +1,6 @@
 /**
- * REST routes for membership (`/v1/members`) and leadership transfer. docs/members.md describes the
- * procedures.
+ * REST routes for membership (`/v1/members`) and leadership transfer. docs/operations/membership.md describes
+ * the procedures.
  */
 import * as z from 'zod';
 import { isPeerAddress } from '../../../foundation/address.ts';

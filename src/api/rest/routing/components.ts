@@ -53,7 +53,7 @@ export const Problem = component(
   z.object({
     status: z.int(),
     detail: z.string(),
-    code: z.string().optional().describe('See docs/errors.md; PRECONDITION_FAILED for 412.'),
+    code: z.string().optional().describe('See docs/reference/errors.md; PRECONDITION_FAILED for 412.'),
     retryable: z.boolean().optional().describe('The same request may succeed later.'),
     maybeApplied: z.boolean().optional().describe('The write may have taken effect all the same.'),
   }),

@@ -2,8 +2,8 @@
  * The registry of a node's metrics. Each family has a name, a help text, a type and a callback that reads its
  * values on scrape. The owning module does the measuring, with plain numbers or instruments.ts.
  *
- * To add a family, register it where the components are wired together, and add a row to docs/metrics.md (a
- * test compares the two):
+ * To add a family, register it where the components are wired together, and add a row to
+ * docs/reference/metrics.md (a test compares the two):
  *
  *     metrics.gauge('kvorum_backup_age_seconds', 'Time since the last backup.', () => backups.ageSeconds);
  *     metrics.counter('kvorum_backup_bytes_total', 'Bytes backed up.', () => backups.bytesWritten);

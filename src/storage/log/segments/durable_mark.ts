@@ -1,6 +1,6 @@
 /**
  * Stores the log's durable position in a separate file, so that recovery can detect a lost tail or segment.
- * See docs/formats/log.md.
+ * See docs/internals/formats/log.md.
  *
  *     log.durable := slot slot        512 bytes each
  *     slot        := magic[8] version:u32 crc:u32 position:u64 offset:u64 segment[32] zeros

@@ -1,5 +1,5 @@
 /**
- * The log's on-disk format: file names, segment headers and records. See docs/formats/log.md.
+ * The log's on-disk format: file names, segment headers and records. See docs/internals/formats/log.md.
  *
  *     name    = SEQUENCE(16 hex) '-' SALT(8 hex) '.log'     sequence starts at 1 and is never reused
  *     segment = header record* zeros

@@ -1,5 +1,6 @@
 /**
- * Picks the next compaction as a pure function of the levels (docs/decisions/0009_leveled_compaction.md).
+ * Picks the next compaction as a pure function of the levels
+ * (docs/internals/decisions/0009_leveled_compaction.md).
  *
  * This is leveled compaction as in LevelDB and RocksDB (O'Neil et al., "The log-structured merge-tree",
  * 1996). Level 0 is due at `l0Trigger` runs, and a deeper level when it exceeds its target size. Targets are
@@ -541,7 +542,7 @@ export function garbageBytes(
  * 2. If that is still too large, split the upper tables one at a time at the boundaries of the tables below
  *    (`split`). Each piece then overlaps at most one table and can be merged with it alone.
  *
- * A part therefore needs space for at most two tables (docs/decisions/0019_room_to_work_free.md).
+ * A part therefore needs space for at most two tables (docs/internals/decisions/0019_room_to_work_free.md).
  *
  * The picker's invariants hold. A level 0 run moves down only if no older overlapping run
  * stays behind. Splitting terminates, because a piece is never split again over the same lower tables.

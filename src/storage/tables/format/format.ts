@@ -1,6 +1,6 @@
 /**
- * Encodes and decodes the metadata sections of a table file (docs/formats/table.md). All integers are
- * little-endian.
+ * Encodes and decodes the metadata sections of a table file (docs/internals/formats/table.md). All integers
+ * are little-endian.
  *
  *     table      := block* filter index properties footer
  *     block      := payload compression:u8 crc:u32        crc covers payload and compression

@@ -1,6 +1,7 @@
 /**
- * The manifest lists the tree's tables and the applied state that they cover (docs/formats/manifest.md). It
- * is a single file, replaced atomically (docs/decisions/0008_one_manifest_replaced_whole.md).
+ * The manifest lists the tree's tables and the applied state that they cover
+ * (docs/internals/formats/manifest.md). It is a single file, replaced atomically
+ * (docs/internals/decisions/0008_one_manifest_replaced_whole.md).
  *
  *     manifest := header state table* crc:u32
  *     header (80 B) := magic "KVMANIF\n"  version:u16 (1)  reserved:u16 (0)  hasApplied:u32 (0 or 1)

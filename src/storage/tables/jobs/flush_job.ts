@@ -133,7 +133,7 @@ function memtableTop(memory: WasmMemory): number {
 
 /**
  * Reads a frozen memtable's records using only views. Used when its memory has no space left for flush state
- * (docs/formats/memtable.md).
+ * (docs/internals/formats/memtable.md).
  *
  * Invariants:
  * - The memory is never written.

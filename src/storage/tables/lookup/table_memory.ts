@@ -1,7 +1,7 @@
 /**
  * Shared WebAssembly memory for point reads, one per tree. It holds the metadata of open tables, the cached
- * blocks and one scratch area per thread (docs/formats/table_memory.md). Any thread reads it through
- * `TableViews`. One thread writes it through `TableMemory`.
+ * blocks and one scratch area per thread (docs/internals/formats/table_memory.md). Any thread reads it
+ * through `TableViews`. One thread writes it through `TableMemory`.
  *
  *     0         65536    69632                                           end
  *     | statics | header | arena: units of 256 B   |

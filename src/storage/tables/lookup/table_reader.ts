@@ -1,6 +1,6 @@
 /**
- * Serves table point reads on a reader thread. It uses the shared table memory (docs/formats/table_memory.md)
- * with its own scratch area and epoch word.
+ * Serves table point reads on a reader thread. It uses the shared table memory
+ * (docs/internals/formats/table_memory.md) with its own scratch area and epoch word.
  *
  * On a cache miss, the reader loads the block into its scratch area, verifies it and searches it there. Only
  * the tree's thread fills the cache, so the reader posts a fill request.

@@ -1,6 +1,6 @@
 /**
- * Writes one table file (docs/formats/table.md). Adds trailers to finished blocks, writes them in large
- * contiguous chunks, then appends the metadata sections and the footer.
+ * Writes one table file (docs/internals/formats/table.md). Adds trailers to finished blocks, writes them in
+ * large contiguous chunks, then appends the metadata sections and the footer.
  *
  * Invariants:
  * - The file keeps a temporary name until it is durable: fdatasync, then rename. The caller syncs the

@@ -1,4 +1,4 @@
-/** Assembles a server's metrics from all modules. docs/metrics.md lists them. */
+/** Assembles a server's metrics from all modules. docs/reference/metrics.md lists them. */
 
 import { outcomeCode } from '../../../foundation/errors.ts';
 import type { Logger } from '../../../foundation/observability/logger.ts';
