@@ -25,7 +25,7 @@ import type { Tracer } from './foundation/observability/tracing/tracer.ts';
 import type { Ports } from './foundation/ports.ts';
 import { type Config, type ConfigInput, parseConfig } from './foundation/settings/config.ts';
 import { VERSION } from './foundation/version.ts';
-import { singleNodeIdentity } from './node/directory/founding.ts';
+import { singleNodeIdentity } from './node/directory/bootstrap.ts';
 import { KvorumNode } from './node/node.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
 import { refuseEmptyPath } from './storage/disk/foreign_directory.ts';

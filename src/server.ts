@@ -24,7 +24,7 @@ import { type Config, type ConfigInput, parseConfig } from './foundation/setting
 import { VERSION } from './foundation/version.ts';
 import type { KvService } from './node/calls/kv_service.ts';
 import { AddressReconciler } from './node/directory/address_reconciler.ts';
-import { initialMemberIdentity, singleNodeIdentity } from './node/directory/founding.ts';
+import { initialMemberIdentity, singleNodeIdentity } from './node/directory/bootstrap.ts';
 import type { Identity } from './node/directory/identity.ts';
 import { joinedConfiguration, startAutoPromotion } from './node/directory/joining.ts';
 import { KvorumNode } from './node/node.ts';
@@ -41,7 +41,7 @@ import { maxCommandItems } from './wire/bytes/request_size.ts';
 import type { MemberAddRequest } from './wire/messages/messages.ts';
 import { type AuditTrail, openAuditTrail } from './wiring/server/audit_trail.ts';
 import { SlowCalls, TraceCalls } from './wiring/server/call_observers.ts';
-import { openDoors } from './wiring/server/doors.ts';
+import { openListeners } from './wiring/server/listeners.ts';
 import {
   checkFounders,
   type Founders,
@@ -172,7 +172,7 @@ export async function startServer(given: ServerOptions, extra?: never): Promise<
     probes = await openProbes(config.probes, ports, options.logger);
     guards = await openSecurity(config, ports, options.logger);
     warnOfInsecurePorts(config, addresses, options.logger);
-    return await startNodeAndDoors(
+    return await startNodeAndListeners(
       { config, addresses, bus, peerTls: guards.peerTls, ports },
       options,
       guards,
@@ -186,7 +186,7 @@ export async function startServer(given: ServerOptions, extra?: never): Promise<
   }
 }
 
-async function startNodeAndDoors(
+async function startNodeAndListeners(
   base: NetworkOptions,
   options: CheckedOptions,
   guards: ServerSecurity,
@@ -277,7 +277,7 @@ async function startNodeAndDoors(
   const service = activity.wrapService(audit.wrapService(logins.wrapService(pipeline, clock)));
   const traces = tracer !== undefined;
   const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };
-  const doors = await openDoors(options, base, parts).catch(async (error) => {
+  const doors = await openListeners(options, base, parts).catch(async (error) => {
     await audit.close();
     return stopNode(error);
   });

@@ -2,7 +2,7 @@
 import { lookup } from 'node:dns/promises';
 import { createServer } from 'node:net';
 import { formatAddress, parseAddress } from '../src/foundation/address.ts';
-import type { DoorConfig } from '../src/foundation/settings/config.ts';
+import type { ListenerConfig } from '../src/foundation/settings/config.ts';
 
 export interface ServerAddresses {
   readonly clientListen: string;
@@ -15,7 +15,7 @@ export interface ServerAddresses {
   readonly client: string;
 }
 
-export async function resolveListenAddresses(config: DoorConfig): Promise<ServerAddresses> {
+export async function resolveListenAddresses(config: ListenerConfig): Promise<ServerAddresses> {
   const { clientAdvertise, peerAdvertise } = config;
   const clientListen = await withFreePort(config.clientListen);
   const peerListen = config.peerListen === 'none' ? undefined : await withFreePort(config.peerListen);

@@ -1,10 +1,10 @@
 /** Describes the connection that a call arrived on. All calls of a connection share one `Caller` object. */
 
 /** 'kvorum' is the native binary protocol, and 'json' is etcd's JSON gateway. */
-export type DoorName = 'kvorum' | 'grpc' | 'json' | 'rest' | 'nats';
+export type ApiName = 'kvorum' | 'grpc' | 'json' | 'rest' | 'nats';
 
 export interface Caller {
-  readonly door: DoorName;
+  readonly door: ApiName;
   /** The remote host, or undefined if it is unknown, as with NATS. */
   readonly address: string | undefined;
   /** The common name of the client's certificate, which the TLS handshake has verified. */
@@ -20,7 +20,7 @@ export interface RemoteEnd {
   readonly encrypted?: boolean | undefined;
 }
 
-export function callerOf(door: DoorName, { remoteAddress, certificateName, encrypted }: RemoteEnd): Caller {
+export function callerOf(door: ApiName, { remoteAddress, certificateName, encrypted }: RemoteEnd): Caller {
   return { door, address: remoteAddress, certificateName, encrypted: encrypted === true };
 }
 

@@ -271,7 +271,7 @@ export const CALLS = {
     },
   },
   'quotas.list': { needs: 'quotas', optionsAt: 0, tcp: { opcode: OPCODE.QUOTAS, read: readQuotasResponse } },
-  // Doors use this for rate limiting and never expose it to clients.
+  // Listeners use this for rate limiting and never expose it to clients.
   'quotas.inForce': LOOKUP,
 
   compact: {

@@ -235,7 +235,7 @@ class Run {
       .filter((revisions) => revisions > 0);
     const { counts } = this.#hazards.faults;
     // A node that is low on disk space compacts as much history as it can.
-    const lowOnSpace = counts['noSpace'] !== undefined || counts['roomTaken'] !== undefined;
+    const lowOnSpace = counts['noSpace'] !== undefined || counts['spaceTaken'] !== undefined;
     return judge(this.#workload.recorder, {
       mustReach: this.#watchTargetRevision,
       nodes: [...world.nodes.keys()],

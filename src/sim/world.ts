@@ -24,7 +24,7 @@ import type { Store } from '../client/types/store_types.ts';
 import { natsAddress } from '../foundation/address.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { ConfigInput } from '../foundation/settings/config.ts';
-import { initialMemberIdentity } from '../node/directory/founding.ts';
+import { initialMemberIdentity } from '../node/directory/bootstrap.ts';
 import type { Identity } from '../node/directory/identity.ts';
 import { joinedConfiguration } from '../node/directory/joining.ts';
 import type { KvorumNode } from '../node/node.ts';

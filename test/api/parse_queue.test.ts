@@ -4,13 +4,13 @@ import { connect, constants } from 'node:http2';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
-import { EtcdDoor } from '../../src/api/grpc/door.ts';
+import { EtcdApi } from '../../src/api/grpc/etcd_api.ts';
 import { PutRequest } from '../../src/api/grpc/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { parseInTurn } from '../../src/api/parse_queue.ts';
 import { RequestBudget, SMALL_REQUEST_BYTES } from '../../src/api/request_budget.ts';
-import { restDoor } from '../../src/api/rest/rest_door.ts';
+import { restApi } from '../../src/api/rest/rest_api.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { sendHttp } from '../hostile/whole_request.ts';
 import { codeOf } from '../outcomes.ts';
@@ -77,9 +77,9 @@ test('large requests over REST, the gateway and gRPC wait for the queue, and sma
   const service = new FakeService();
   const { server: config, limits } = parseConfig({});
   const requests = new RequestBudget(limits.maxCommandBytes);
-  const door = new EtcdDoor({
+  const door = new EtcdApi({
     ...{ service, config, limits, ports, requests, http1: http1Server },
-    moreHttp: (others) => restDoor({ service, limits, ports, others, onError: console.error }),
+    moreHttp: (others) => restApi({ service, limits, ports, others, onError: console.error }),
   });
   const address = await door.listen('127.0.0.1:0');
   const session = connect(`http://${address}`);

@@ -1,7 +1,7 @@
 /** Test fixtures: a frame-level TCP client, and a TCP door backed by a fake service. */
 import { connect, type Socket } from 'node:net';
 import * as assert from 'uvu/assert';
-import { startTcpDoor, type TcpDoor, type TcpDoorOptions } from '../../src/api/tcp/door.ts';
+import { startTcpListener, type TcpListener, type TcpListenerOptions } from '../../src/api/tcp/listener.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
@@ -101,15 +101,15 @@ export const getFields = (key: string) => (writer: ByteWriter) =>
 export const putFields = (key: string, value: string | Uint8Array) => (writer: ByteWriter) =>
   void writer.varint(700).raw(encodePut(key, value, 0, 0, 0, 0));
 
-export async function withDoor(
-  run: (door: TcpDoor, service: FakeService, dial: () => RawClient) => Promise<void>,
+export async function withListener(
+  run: (door: TcpListener, service: FakeService, dial: () => RawClient) => Promise<void>,
   door: NonNullable<ConfigInput['door']> = {},
-  more: Partial<TcpDoorOptions> = {},
+  more: Partial<TcpListenerOptions> = {},
 ): Promise<void> {
   const config = parseConfig({ door: { clientListen: '127.0.0.1:0', ...door } });
   const service = new FakeService();
   const options = { service, config: config.server, limits: config.limits, ports: testPorts, ...more };
-  const started = await startTcpDoor(options);
+  const started = await startTcpListener(options);
   const clients: RawClient[] = [];
   try {
     await run(started, service, () => {

@@ -8,12 +8,12 @@
 import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
 import * as assert from 'uvu/assert';
-import { EtcdDoor } from '../../src/api/grpc/door.ts';
+import { EtcdApi } from '../../src/api/grpc/etcd_api.ts';
 import { RangeRequest, RangeResponse } from '../../src/api/grpc/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { ResponseBudget } from '../../src/api/response_budget.ts';
-import { startTcpDoor } from '../../src/api/tcp/door.ts';
+import { startTcpListener } from '../../src/api/tcp/listener.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { RangeReads } from '../../src/node/calls/reads/range_reads.ts';
 import { readRangeResponse, writeRange, writeWatch } from '../../src/wire/client/client_codec.ts';
@@ -85,8 +85,8 @@ async function start(): Promise<Lab> {
     lab.peakBytes = Math.max(lab.peakBytes, answers.heldBytes);
   };
   for (let i = 0; i < RECORDS; i++) put(service, keyOf(i), VALUE);
-  const tcp = await startTcpDoor({ service, config: door, limits, ports, answers, closeTimeoutMs: 100 });
-  const etcd = new EtcdDoor({
+  const tcp = await startTcpListener({ service, config: door, limits, ports, answers, closeTimeoutMs: 100 });
+  const etcd = new EtcdApi({
     service,
     config: door,
     limits,
@@ -244,14 +244,14 @@ const dialGrpc = http2Dialer(
   (body, status) => (body.length > 0 ? RangeResponse.decode(body.subarray(5)).kvs.length : status),
 );
 
-const DOORS: readonly (readonly [name: string, dial: Dial, overloaded: string])[] = [
+const APIS: readonly (readonly [name: string, dial: Dial, overloaded: string])[] = [
   ['our own protocol', dialNative, 'OVERLOADED'],
   ['JSON over HTTP/1.1', dialJsonHttp1, '429'],
   ['JSON over HTTP/2', dialJsonHttp2, '429'],
   ['gRPC', dialGrpc, '8'],
 ];
 
-for (const [name, dial, overloaded] of DOORS) {
+for (const [name, dial, overloaded] of APIS) {
   test(`${name}: answers that nobody reads stay within the bound, and others are answered beside them`, async () => {
     if (await skipUnlessLoopbackRange()) return;
     const lab = await start();

@@ -10,10 +10,10 @@ import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 
-import { getFields, putFields, toStoredKey, watchFields, withDoor } from './raw_client.ts';
+import { getFields, putFields, toStoredKey, watchFields, withListener } from './raw_client.ts';
 
 test('a scan streams pages of one revision as far as its credit goes, and can be cancelled', () =>
-  withDoor(async (_door, service, dial) => {
+  withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello();
     for (let i = 0; i < 50; i++)
@@ -82,7 +82,7 @@ test('a scan streams pages of one revision as far as its credit goes, and can be
   }));
 
 test('a page or an event that the client cannot take ends its stream; a single page can be cancelled while it is fetched', () =>
-  withDoor(async (door, service, dial) => {
+  withListener(async (door, service, dial) => {
     const client = dial();
     await client.hello(1024);
     const scanAll = (id: number, credit: number, maxBytes = 1000) =>
@@ -134,7 +134,7 @@ test('a page or an event that the client cannot take ends its stream; a single p
   }));
 
 test('a watch says from where it delivers, stops at the end of its credit, and goes on in order', () =>
-  withDoor(async (_door, service, dial) => {
+  withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello();
     client.send(OPCODE.WATCH, 1, watchFields(1));
@@ -165,7 +165,7 @@ test('a watch says from where it delivers, stops at the end of its credit, and g
   }));
 
 test('a revision larger than a frame arrives in parts', () =>
-  withDoor(async (_door, service, dial) => {
+  withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello(4096);
     client.send(OPCODE.WATCH, 1, watchFields(1 << 30));

@@ -62,7 +62,7 @@ test('records wait for a full disk; those that find no room are counted, and the
   const log = await lab.open();
   log.add('put', put('before'));
   await lab.flush();
-  lab.disk.takeRoom(10);
+  lab.disk.takeSpace(10);
   assert.is(log.accepts, true);
   for (let i = 0; i < 200; i++) log.add(i % 2 === 0 ? 'put' : 'delete', put(`k${i}`));
   await lab.flush();
@@ -70,7 +70,7 @@ test('records wait for a full disk; those that find no room are counted, and the
   assert.is(log.stats.isFailing, true);
   const { omitted } = log.stats;
   assert.ok(omitted > 50 && omitted < 150, `${omitted}`);
-  lab.disk.makeRoom();
+  lab.disk.makeSpace();
   await lab.flush();
   assert.is(log.accepts, true);
   log.add('put', put('after'));

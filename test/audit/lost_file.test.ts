@@ -80,12 +80,12 @@ test('keeps the records that wait for a full disk when the file is removed to fr
   const lab = new AuditLab();
   await lab.fill(3);
   const log = await lab.open();
-  lab.disk.takeRoom(10);
+  lab.disk.takeSpace(10);
   log.add('put', put('waiting'));
   await lab.flush();
   assert.is(log.accepts, false);
   await lab.disk.remove(`${FOLDER}/${FIRST}`);
-  lab.disk.makeRoom();
+  lab.disk.makeSpace();
   await log.close();
   assert.equal(
     (await lab.records()).map(({ sequence, keys }) => [sequence, keys]),

@@ -62,14 +62,14 @@ function framed(payload: Uint8Array): Buffer {
 }
 
 async function withLab(run: (lab: Lab) => Promise<void>): Promise<void> {
-  const [doorPort, targetPort] = (await freePorts(2)) as [number, number];
+  const [listenerPort, targetPort] = (await freePorts(2)) as [number, number];
   const listener = new Listener();
   await new Promise<void>((resolve) => listener.server.listen(targetPort, '127.0.0.1', resolve));
   const links = new Links(() => 0.5);
   await links.open({
     name: () => 'node-2',
     target: `127.0.0.1:${targetPort}`,
-    port: doorPort,
+    port: listenerPort,
     nameOf: peerName,
   });
   const dialers: Socket[] = [];
@@ -78,7 +78,7 @@ async function withLab(run: (lab: Lab) => Promise<void>): Promise<void> {
       links,
       listener,
       async dial() {
-        const socket = connect({ port: doorPort, host: '127.0.0.1', noDelay: true });
+        const socket = connect({ port: listenerPort, host: '127.0.0.1', noDelay: true });
         dialers.push(socket);
         const dialer: Dialer = { socket, text: '', error: undefined };
         socket.on('data', (chunk) => {

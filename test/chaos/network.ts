@@ -68,18 +68,18 @@ export class ProxyNetwork implements Network {
 
   async setUpNode(_slot: number, name: () => string): Promise<Addresses> {
     const host = this.#host;
-    const [client, peer, clientDoor, peerDoor] = (await this.#ports()) as [number, number, number, number];
-    await this.links.open({ name, target: `${host}:${client}`, host, port: clientDoor, nameOf: clientName });
+    const [client, peer, clientListener, peerListener] = (await this.#ports()) as [number, number, number, number];
+    await this.links.open({ name, target: `${host}:${client}`, host, port: clientListener, nameOf: clientName });
     this.#names.set(`${host}:${peer}`, name);
     const tlsDialer = (near: Socket): string | undefined =>
       this.#names.get(listenAddressOfDialer(near) ?? '')?.();
     const target = `${host}:${peer}`;
-    await this.links.open({ name, target, host, port: peerDoor, nameOf: peerName, tlsDialer });
+    await this.links.open({ name, target, host, port: peerListener, nameOf: peerName, tlsDialer });
     return {
       clientListen: `${host}:${client}`,
       peerListen: `${host}:${peer}`,
-      clientAdvertise: `${host}:${clientDoor}`,
-      peerAdvertise: `${host}:${peerDoor}`,
+      clientAdvertise: `${host}:${clientListener}`,
+      peerAdvertise: `${host}:${peerListener}`,
     };
   }
 

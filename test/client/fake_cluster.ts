@@ -1,7 +1,7 @@
 /**
  * A fake cluster for client tests. Its nodes share one store, and each sits behind a fault-injecting proxy.
  */
-import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
+import { startTcpListener, type TcpListener } from '../../src/api/tcp/listener.ts';
 import { connectWith } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
@@ -12,7 +12,7 @@ import { FaultyProxy } from './faulty_proxy.ts';
 
 export interface FakeNode {
   readonly service: FakeService;
-  readonly door: TcpDoor;
+  readonly door: TcpListener;
   readonly proxy: FaultyProxy;
 }
 
@@ -28,7 +28,7 @@ export async function withCluster(
   const clients: Store[] = [];
   for (let id = 1; id <= count; id++) {
     const service = new FakeService(store, id);
-    const started = await startTcpDoor({
+    const started = await startTcpListener({
       service,
       config: config.server,
       limits: config.limits,

@@ -4,7 +4,7 @@
  * Writes are buffered without limit, as with large socket buffers, so the sender cannot see how much has
  * arrived.
  */
-import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
+import { startTcpListener, type TcpListener } from '../../src/api/tcp/listener.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../src/client/cluster/tcp_channel.ts';
 import { createStore } from '../../src/client/store.ts';
@@ -150,7 +150,7 @@ export async function withSlowLink(
         leader: true,
       } as const;
       data.members = [{ ...member, matchIndex: undefined }];
-      const door: TcpDoor = await startTcpDoor({ service, config, limits, ports: far.ports, listen });
+      const door: TcpListener = await startTcpListener({ service, config, limits, ports: far.ports, listen });
       const cluster = new ClusterClient({ endpoints: [ADDRESS], ports: near.ports, dial });
       const store = createStore({
         channel: new TcpChannel(cluster),

@@ -6,7 +6,7 @@
 import { createServer, connect as dial, type Socket } from 'node:net';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { startTcpDoor } from '../../src/api/tcp/door.ts';
+import { startTcpListener } from '../../src/api/tcp/listener.ts';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
@@ -206,7 +206,7 @@ test('a client of a node that answers nonsense', async () => {
   const lab = await ClusterLab.start(1);
   const config = parseConfig({ door: { clientListen: '127.0.0.1:0' } });
   const { service } = (await lab.leader()).node;
-  const door = await startTcpDoor({
+  const door = await startTcpListener({
     service,
     config: config.server,
     limits: config.limits,

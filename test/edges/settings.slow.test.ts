@@ -16,7 +16,7 @@ import { parseMember } from '../../src/cli/serve.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { type Config, isAddress, parseConfig } from '../../src/foundation/settings/config.ts';
-import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { crc32 } from '../../src/storage/crc32.ts';

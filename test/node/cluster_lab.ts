@@ -11,7 +11,7 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
-import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import type { Identity } from '../../src/node/directory/identity.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import type { Member } from '../../src/raft/types.ts';

@@ -39,8 +39,8 @@ test('a leader whose disk is full hands over to a node that has room, and catche
     }, 'another leader');
     for (let i = 100; i < 115; i++) await putWithRetry(lab, `key-${i}`, VALUE);
     // Each attempt through the full node waits for its timeout.
-    const withRoom = [...lab.nodes.values()].filter((node) => node !== full);
-    for (let i = 115; i < 400; i++) await putWithRetry(lab, `key-${i}`, VALUE, withRoom);
+    const withSpace = [...lab.nodes.values()].filter((node) => node !== full);
+    for (let i = 115; i < 400; i++) await putWithRetry(lab, `key-${i}`, VALUE, withSpace);
     const leader = await lab.leader();
     assert.is.not(leader.id, full.id);
     assert.equal(leader.node.service.status().alarms, []);

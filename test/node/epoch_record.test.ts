@@ -5,7 +5,7 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';
-import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { realPorts } from '../../src/real_ports.ts';
@@ -87,7 +87,7 @@ test('on a full disk a member goes on under its last epoch, and a cluster is not
   disk.capacityBytes = disk.usedBytes();
   const founder = await open(disk);
   assert.is(await founder.begin(random).catch(({ code }) => code), 'NO_SPACE');
-  disk.makeRoom();
+  disk.makeSpace();
   const record = await open(disk);
   await record.begin(random);
   await record.confirm();
@@ -96,7 +96,7 @@ test('on a full disk a member goes on under its last epoch, and a cluster is not
   await record.begin(random);
   assert.equal(record.own, own);
   assert.ok(await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration));
-  disk.makeRoom();
+  disk.makeSpace();
   await record.begin(random);
   await record.confirm();
   assert.not(

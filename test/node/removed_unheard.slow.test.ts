@@ -7,7 +7,7 @@
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import type { Member } from '../../src/raft/types.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

@@ -282,7 +282,7 @@ test('a repair for which there is no room waits for it and does not end the node
   await until(() => again || node.ended.is, 'the repair to be tried again');
   assert.is(node.ended.is, false, node.ended.reason?.message);
   assert.is(text(await node.store.get(keyOf(700), { level: 'eventual' })), textOf(700));
-  disk.makeRoom();
+  disk.makeSpace();
   await waitForRepair(lab, node.id);
   await assertAllKeys(node);
   await assertDiskIntact(lab, node.id);

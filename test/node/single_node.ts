@@ -4,7 +4,7 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
-import { singleNodeIdentity } from '../../src/node/directory/founding.ts';
+import { singleNodeIdentity } from '../../src/node/directory/bootstrap.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

@@ -41,7 +41,7 @@ export async function found(operator: Operator, site: Site): Promise<void> {
   const { stage } = operator;
   const { machines } = site;
   const [first] = machines;
-  const how = operator.foundingOf(site);
+  const how = operator.bootstrapOf(site);
   stage.note(`found ${site.name} ${how}`);
   stage.count(site.members.length === 0 ? `found ${how}` : 'found again');
   for (const machine of machines) await machine.wipe();

@@ -6,7 +6,7 @@ import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import type { ByteStream, StreamListener } from '../../src/foundation/streams/byte_stream.ts';
-import { initialMemberIdentity, singleNodeIdentity } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity, singleNodeIdentity } from '../../src/node/directory/bootstrap.ts';
 import type { Identity } from '../../src/node/directory/identity.ts';
 import { joinedConfiguration } from '../../src/node/directory/joining.ts';
 import type { Member } from '../../src/raft/types.ts';

@@ -5,7 +5,7 @@ import { type Point, Restores } from './restores.ts';
 import { Site } from './site.ts';
 import type { Stage } from './stage.ts';
 
-const FOUNDINGS = ['by a list of three', 'by a list of one', 'alone'] as const;
+const BOOTSTRAPS = ['by a list of three', 'by a list of one', 'alone'] as const;
 
 export class Operator {
   readonly stage: Stage;
@@ -21,9 +21,9 @@ export class Operator {
     this.restores = new Restores(stage, this.place, this.sites);
   }
 
-  foundingOf(site: Site): (typeof FOUNDINGS)[number] {
+  bootstrapOf(site: Site): (typeof BOOTSTRAPS)[number] {
     // The second cluster is a single node, which costs less.
-    return this.stage.random.fork('founding').pick(site === this.sites[0] ? FOUNDINGS : FOUNDINGS.slice(1));
+    return this.stage.random.fork('founding').pick(site === this.sites[0] ? BOOTSTRAPS : BOOTSTRAPS.slice(1));
   }
 
   /** Draws a point to restore, mostly near a write that the archive has. */

@@ -129,9 +129,9 @@ test('files and folders that nobody uses are found', () => {
 
 test('the most specific row of the table wins', () => {
   assert.is(layerOf('src/service/service.ts')?.name, 'service');
-  assert.is(layerOf('src/api/tcp/door.ts')?.name, 'api');
+  assert.is(layerOf('src/api/tcp/listener.ts')?.name, 'api');
   assert.is(layerOf('src/nowhere.ts'), undefined);
-  assert.is(importProblem('src/api/tcp/door.ts', 'src/node/node.ts', false), undefined);
+  assert.is(importProblem('src/api/tcp/listener.ts', 'src/node/node.ts', false), undefined);
   assert.ok(importProblem('src/service/service.ts', 'src/node/node.ts', true));
   assert.ok(importProblem('src/node/node.ts', 'src/real_ports.ts', false));
   assert.is(packageProblem('src/storage/rocksdb/tree.ts', 'level-rocksdb/binding'), undefined);

@@ -84,9 +84,9 @@ test('a write of another node is told by the leader; one of a door is left to th
     ...{ tookMs: 91, waitMs: 1, logMs: 1, majorityMs: 88, applyMs: 1 },
     index: 5,
   });
-  const ofDoor: CallOptions = { caller: callerOf('grpc', {}) };
-  writes.report(ofDoor, stages, 91);
-  assert.is(ofDoor.stages, stages);
+  const ofApi: CallOptions = { caller: callerOf('grpc', {}) };
+  writes.report(ofApi, stages, 91);
+  assert.is(ofApi.stages, stages);
   assert.is(logger.lines.length, 1);
   assert.is(
     new SlowWrites(0, new BoundedWarnings(logger, testPorts.clock)).needsTimings(shared, 0, 1e9),

@@ -100,7 +100,7 @@ test('another program takes the room, gives some of it back, and then all', () =
         () => 'ok',
         (error: unknown) => (error as KvError).code,
       );
-    const room = { kind: 'roomTaken', durationMs: 2_000, node: 1, copyOnWrite: false } as const;
+    const room = { kind: 'spaceTaken', durationMs: 2_000, node: 1, copyOnWrite: false } as const;
     await begin({ ...room, operations: 0, leftBytes: 10, backBytes: 20 });
     assert.is(memory.freeBytes(), 10);
     assert.is(await put(), 'NO_SPACE');

@@ -309,35 +309,35 @@ test('from the operation that fillAt names the disk is full, for new names too, 
   await disk.remove('/d/c');
   file.writeSync([new Uint8Array(1024)], 0);
   assert.throws(() => file.writeSync([Uint8Array.of(1)], 1024), isCode('NO_SPACE'));
-  disk.makeRoom();
+  disk.makeSpace();
   file.writeSync([Uint8Array.of(1)], 1024);
 });
 
 test('another program takes and gives back room at any moment, also between a look at the free space and the write', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
-  disk.takeRoomAt(1, 10);
+  disk.takeSpaceAt(1, 10);
   assert.is(await disk.spaceLeftBytes('/d'), Number.MAX_SAFE_INTEGER);
   assert.throws(() => file.writeSync([new Uint8Array(100)], 1024), isCode('NO_SPACE'));
   assert.is(file.sizeBytes(), 1034, 'what was left is written');
   assert.is(await disk.spaceLeftBytes('/d'), 0);
   assert.ok(isCode('NO_SPACE')(await thrownBy(disk.open('/d/c', 'create'))));
-  disk.giveRoom(90);
+  disk.freeSpace(90);
   file.writeSync([new Uint8Array(100)], 1024);
   disk.crash('none', () => 0);
   assert.is(await disk.spaceLeftBytes('/d'), 0, 'the files of the other program survive a crash');
-  disk.giveRoom();
+  disk.freeSpace();
   assert.is(await disk.spaceLeftBytes('/d'), Number.MAX_SAFE_INTEGER);
 });
 
 test('where writes copy, a full disk does not even take what overwrites', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
-  disk.takeRoom();
+  disk.takeSpace();
   file.writeSync([Uint8Array.of(1)], 0);
   disk.copyOnWrite = true;
   assert.throws(() => file.writeSync([Uint8Array.of(1)], 0), isCode('NO_SPACE'));
-  disk.giveRoom(1);
+  disk.freeSpace(1);
   file.writeSync([Uint8Array.of(1)], 0);
   disk.failSync(1, 'NO_SPACE');
   assert.ok(isCode('NO_SPACE')(await thrownBy(file.sync())));

@@ -216,8 +216,8 @@ class JsonStreamCall implements StreamCall<object> {
     this.#reply = reply;
   }
 
-  get hasRoom(): boolean {
-    return !this.#closed && (this.#parts?.hasRoom ?? true);
+  get hasSpace(): boolean {
+    return !this.#closed && (this.#parts?.hasSpace ?? true);
   }
 
   begin(messages: readonly GenericMessage[]): void {

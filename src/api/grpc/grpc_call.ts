@@ -407,8 +407,8 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     if (stream.remoteEnded) this.data(Buffer.alloc(0), true);
   }
 
-  get hasRoom(): boolean {
-    return this.#stream.hasRoom;
+  get hasSpace(): boolean {
+    return this.#stream.hasSpace;
   }
 
   send(message: object): void {

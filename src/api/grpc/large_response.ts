@@ -71,7 +71,7 @@ export async function sendLargeMessage(
       if (left < 0) stream.out.truncate(begin);
       else stream.endData(begin);
       if (left < 0) break;
-      await turnstile.until(() => stream.isClosed || stream.hasRoom);
+      await turnstile.until(() => stream.isClosed || stream.hasSpace);
     }
     if (stream.isClosed) return bytes;
     if (left !== 0) throw new KvError('INTERNAL', 'a long answer was not as long as it was measured');
@@ -102,7 +102,7 @@ export async function sendLargeJson(
       if (entries === '') continue;
       parts.chunk(before + entries);
       before = ',';
-      await turnstile.until(() => isClosed() || parts.hasRoom);
+      await turnstile.until(() => isClosed() || parts.hasSpace);
     }
   } catch (error) {
     parts.abort();

@@ -47,7 +47,7 @@ export interface CallContext {
 export interface StreamCall<Response> {
   readonly context: CallContext;
   /** False under backpressure: hold back deferrable messages until `onDrain` is called. */
-  readonly hasRoom: boolean;
+  readonly hasSpace: boolean;
   send(response: Response): void;
   /** Ends the call. Nothing can be sent afterwards. */
   end(error?: unknown): void;
@@ -150,7 +150,7 @@ export function sendAll<Request, Response>(
     for await (const response of responses(request, signal)) {
       if (signal.aborted) return;
       call.send(response);
-      await gate.until(() => signal.aborted || call.hasRoom);
+      await gate.until(() => signal.aborted || call.hasSpace);
     }
   };
   return {

@@ -64,7 +64,7 @@ export interface HttpResponse {
 }
 
 export interface HttpBodyStream {
-  readonly hasRoom: boolean;
+  readonly hasSpace: boolean;
   /** Writes a chunk. The caller must not modify the bytes until they are sent. */
   chunk(chunk: string | Uint8Array): void;
   end(): void;

@@ -214,8 +214,8 @@ class Http1Server implements Http1 {
         });
         response.flushHeaders();
         return {
-          get hasRoom() {
-            return !response.destroyed && response.writableLength < QUEUE_BYTES && output.hasRoom;
+          get hasSpace() {
+            return !response.destroyed && response.writableLength < QUEUE_BYTES && output.hasSpace;
           },
           chunk(part) {
             response.write(part);
@@ -263,7 +263,7 @@ class Http1Output {
   }
 
   /** False under backpressure: deferrable writes should wait. */
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     return this.memory.mayAddTo(this.#unreadBytes);
   }
 

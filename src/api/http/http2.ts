@@ -135,8 +135,8 @@ class Exchange implements StreamReceiver {
         };
         stream.headers(status, Object.entries(fields).flat(), isHead);
         return {
-          get hasRoom() {
-            return stream.hasRoom;
+          get hasSpace() {
+            return stream.hasSpace;
           },
           chunk: (part) => write(part, false),
           end: () => write('', true),

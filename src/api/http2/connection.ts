@@ -191,7 +191,7 @@ export class Http2Connection implements StreamHost {
     return this.options.limits.maxQueuedBytes;
   }
 
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     const { queuedBytes } = this.sender;
     return queuedBytes < this.maxQueuedBytes && this.options.responseBudget.mayAddTo(queuedBytes);
   }
@@ -404,7 +404,7 @@ export class Http2Connection implements StreamHost {
     if (sentBytes > 0 && this.sender.hasWaiting && this.sender.socketBytes === 0)
       this.options.ports.timers.afterIo(this.#flushCallback);
     if (this.#paused && this.sender.socketBytes < this.maxQueuedBytes) this.#readFrames();
-    if (this.sender.hasPausedStreams && this.hasRoom) {
+    if (this.sender.hasPausedStreams && this.hasSpace) {
       this.sender.hasPausedStreams = false;
       for (const stream of this.streams.values()) stream.notifyIfDrained();
       this.sender.flush();

@@ -32,7 +32,7 @@ export interface StreamReceiver {
   data(bytes: Buffer, end: boolean): void;
   /** Called when the client cancels or the connection closes. Later writes are not delivered. */
   aborted(): void;
-  /** Called when `hasRoom` becomes true again. */
+  /** Called when `hasSpace` becomes true again. */
   onDrain(): void;
   /** Called when the connection starts to close. Long-lived responses should end. */
   goingAway(): void;
@@ -42,7 +42,7 @@ export interface StreamHost {
   readonly sender: Sender;
   readonly maxQueuedBytes: number;
   /** False under backpressure: deferrable writes should wait. */
-  readonly hasRoom: boolean;
+  readonly hasSpace: boolean;
   /** Schedules a flush at the end of the event loop turn. */
   flushSoon(): void;
   /** Called when both sides have ended the stream, or it was reset. */
@@ -106,9 +106,9 @@ export class Http2Stream {
   }
 
   /** False under backpressure: stop writing until `onDrain` is called. */
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     if (this.isClosed) return false;
-    const writable = this.queuedBytes < STREAM_QUEUE_BYTES && this.#host.hasRoom;
+    const writable = this.queuedBytes < STREAM_QUEUE_BYTES && this.#host.hasSpace;
     if (!writable) {
       this.#needsDrain = true;
       this.#host.sender.hasPausedStreams = true;
@@ -123,7 +123,7 @@ export class Http2Stream {
 
   /** Notifies a paused receiver if backpressure has ended. */
   notifyIfDrained(): void {
-    if (!this.#needsDrain || !this.hasRoom) return;
+    if (!this.#needsDrain || !this.hasSpace) return;
     this.#needsDrain = false;
     this.receiver?.onDrain();
   }

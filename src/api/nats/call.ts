@@ -16,7 +16,7 @@ import { requireLogin, SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { callOptionsOf } from '../rest/sign_in.ts';
 import { handleRequest } from '../tcp/requests.ts';
-import type { DoorStream, StreamOutput } from '../tcp/streams.ts';
+import type { ApiStream, StreamOutput } from '../tcp/streams.ts';
 import { streamOpenerFor } from '../tcp/streams.ts';
 import type { MessageStreams } from './message_streams.ts';
 import { FrameOutput } from './message_streams.ts';
@@ -69,7 +69,7 @@ export function respondWithStream(
   { endpoint, reply }: Call,
   form: ResponseFormat,
   options: CallOptions,
-  open: (output: StreamOutput) => DoorStream,
+  open: (output: StreamOutput) => ApiStream,
 ): void {
   const messages = streams.open(reply, output, (error) => {
     if (error !== undefined) endpoint.recordError(error);

@@ -75,14 +75,14 @@ const OK = 200;
 
 export class JsonCalls {
   readonly #deps: CallDependencies;
-  readonly #door: RouteDependencies;
+  readonly #api: RouteDependencies;
   /** Callbacks that cancel blocking requests when the node closes. */
   readonly #shutdownCallbacks = new Set<() => void>();
 
   constructor(parts: CallDependencies) {
     const { service, limits, ports } = parts;
     this.#deps = parts;
-    this.#door = {
+    this.#api = {
       service,
       limits,
       ports,
@@ -131,7 +131,7 @@ export class JsonCalls {
       },
     };
     try {
-      await runRoute(this.#door, route, request, respond);
+      await runRoute(this.#api, route, request, respond);
     } finally {
       for (const run of registered) this.#shutdownCallbacks.delete(run);
     }

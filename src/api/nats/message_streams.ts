@@ -21,7 +21,7 @@ import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/client/client_frames.ts';
-import type { BatchEncoder, DoorStream, StreamOutput } from '../tcp/streams.ts';
+import type { BatchEncoder, ApiStream, StreamOutput } from '../tcp/streams.ts';
 import {
   BINARY_FORMAT,
   END,
@@ -82,12 +82,12 @@ export class MessageStream {
     return this.#muted;
   }
 
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     return (
       !this.#closed &&
       !this.#muted &&
       this.#unacknowledgedBytes < WINDOW_BYTES &&
-      this.#options.output.hasRoom
+      this.#options.output.hasSpace
     );
   }
 
@@ -304,7 +304,7 @@ export class FrameOutput implements StreamOutput {
   }
 
   /** Creates the stream with `open`, connects it to the NATS messages and starts it. */
-  run(open: (output: StreamOutput) => DoorStream): void {
+  run(open: (output: StreamOutput) => ApiStream): void {
     const stream = open(this);
     this.#messages.setSource({
       acknowledged: (bytes) => stream.grant(bytes),
@@ -318,11 +318,11 @@ export class FrameOutput implements StreamOutput {
     return this.#format.batches;
   }
 
-  get hasRoom(): boolean {
-    return this.#messages.hasRoom;
+  get hasSpace(): boolean {
+    return this.#messages.hasSpace;
   }
 
-  get roomBytes(): number {
+  get freeBytes(): number {
     return this.#messages.availableBytes;
   }
 

@@ -127,7 +127,7 @@ export class ResponseOutput {
     return this.#options.bus.maxPayloadBytes;
   }
 
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     return this.#unreadBytes < this.#options.maxBytes && this.memory.mayAddTo(this.#unreadBytes);
   }
 

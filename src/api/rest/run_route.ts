@@ -25,24 +25,24 @@ export interface UnparsedRequest {
 
 /** @throws KvError, HttpProblem */
 export async function runRoute(
-  door: RouteDependencies,
+  api: RouteDependencies,
   route: Route,
   { head, isLarge, parse }: UnparsedRequest,
   response: HttpResponse,
 ): Promise<void> {
-  const base = { room: head.room, caller: callerOf(door.name ?? 'rest', head.remote), request: head.context };
-  const options: CallOptions = route.authenticates ? base : await callOptionsOf(door.service, head, base);
-  if (isLarge) await requireLogin(door.service, options);
+  const base = { room: head.room, caller: callerOf(api.name ?? 'rest', head.remote), request: head.context };
+  const options: CallOptions = route.authenticates ? base : await callOptionsOf(api.service, head, base);
+  if (isLarge) await requireLogin(api.service, options);
   try {
     const parsed = parse();
     const { path, request } = parsed instanceof Promise ? await parsed : parsed;
-    const id = writeIdFromHeader(request, route.isKeyed === true, door.limits);
-    await route.run({ door, path, request, answer: response, options, id });
+    const id = writeIdFromHeader(request, route.isKeyed === true, api.limits);
+    await route.run({ api, path, request, answer: response, options, id });
   } catch (error) {
     // A caller who lacks the login that a route needs learns nothing but that.
     const needsLogin = !route.isOpen && !route.authenticates;
     if (needsLogin && INPUT_STATUSES.includes(problemOf(error).status))
-      await requireLogin(door.service, options);
+      await requireLogin(api.service, options);
     throw error;
   }
 }

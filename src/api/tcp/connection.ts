@@ -9,10 +9,10 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type { DoorConfig, Limits } from '../../foundation/settings/config.ts';
+import type { ListenerConfig, Limits } from '../../foundation/settings/config.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import { type Caller, callerOf, type DoorName } from '../../service/caller.ts';
+import { type Caller, callerOf, type ApiName } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, RequestContext, Service } from '../../service/service.ts';
@@ -51,7 +51,7 @@ import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import { ConnectionOutput } from './connection_output.ts';
 import { handleAdmin, handleGet, handleWrite } from './requests.ts';
-import { type DoorStream, type StreamOutput, streamOpenerFor } from './streams.ts';
+import { type ApiStream, type StreamOutput, streamOpenerFor } from './streams.ts';
 
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
@@ -66,18 +66,18 @@ const callWriter: ResultWriter<(out: ByteWriter) => void> = (out, write) => writ
 
 export interface ConnectionContext {
   readonly service: Service;
-  readonly config: DoorConfig;
+  readonly config: ListenerConfig;
   readonly limits: Limits;
   readonly ports: Ports;
   readonly answers: ResponseBudget;
   readonly requests: RequestBudget;
-  readonly door: DoorName;
+  readonly door: ApiName;
   readonly handshakeTimeoutMs: number;
   readonly traces?: boolean | undefined;
-  closed(connection: DoorConnection, reason: string): void;
+  closed(connection: ListenerConnection, reason: string): void;
 }
 
-export class DoorConnection implements StreamOutput {
+export class ListenerConnection implements StreamOutput {
   readonly context: ConnectionContext;
   private signedIn: Identity | undefined;
   readonly caller: Caller;
@@ -92,7 +92,7 @@ export class DoorConnection implements StreamOutput {
   private readonly frames = new FrameReader(MAX_HELLO_BYTES);
   private readonly largeFrames: LargeFrames;
   private readonly reader = new ByteReader(new Uint8Array(0));
-  private readonly streams = new Map<number, DoorStream>();
+  private readonly streams = new Map<number, ApiStream>();
   private readonly flushLater = () => this.endTurn();
   private clientMaxFrameBytes = MAX_HELLO_BYTES;
   private hasHello = false;
@@ -143,11 +143,11 @@ export class DoorConnection implements StreamOutput {
   }
 
   /** Maximum bytes that a stream may write in one burst. */
-  get roomBytes(): number {
+  get freeBytes(): number {
     return this.answers.availableBytes;
   }
 
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     if (this.closed) return false;
     const writable = this.output.flushIfFull();
     if (!writable) this.hasPausedStreams = true;
@@ -156,7 +156,7 @@ export class DoorConnection implements StreamOutput {
 
   /** Called periodically to announce membership changes and to ping or drop a silent client. */
   check(nowMs: number, members: unknown): void {
-    if (this.hasHello && members !== this.lastMembers && this.hasRoom) {
+    if (this.hasHello && members !== this.lastMembers && this.hasSpace) {
       this.lastMembers = members;
       this.writePong(0);
       this.output.flush();
@@ -332,7 +332,7 @@ export class DoorConnection implements StreamOutput {
     return undefined;
   }
 
-  private startStream(requestId: number, stream: DoorStream): void {
+  private startStream(requestId: number, stream: ApiStream): void {
     this.streams.set(requestId, stream);
     try {
       stream.start();
@@ -420,7 +420,7 @@ export class DoorConnection implements StreamOutput {
     if (this.closed) return;
     this.output.flush();
     if (this.paused) this.readFrames();
-    if (this.hasPausedStreams && this.hasRoom) {
+    if (this.hasPausedStreams && this.hasSpace) {
       this.hasPausedStreams = false;
       for (const stream of this.streams.values()) stream.onDrain();
     }
@@ -452,7 +452,7 @@ function acceptHello(reader: ByteReader): Hello {
 
 function welcomeOf(node: {
   readonly service: Service;
-  readonly config: DoorConfig;
+  readonly config: ListenerConfig;
   readonly limits: Limits;
   readonly traces?: boolean | undefined;
 }): Welcome {
@@ -490,7 +490,7 @@ function writeWelcomeFrame(out: ByteWriter, node: Parameters<typeof welcomeOf>[0
 }
 
 /** Returns the number of running requests at which a connection pauses reading. */
-export function maxRunning(config: DoorConfig): number {
+export function maxRunning(config: ListenerConfig): number {
   return Math.max(2, config.maxRequestsPerConnection);
 }
 

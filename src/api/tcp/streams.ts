@@ -30,9 +30,9 @@ export interface StreamOutput {
   readonly request?: CallOptions['request'];
   readonly out: ByteWriter;
   /** If false, the stream must stop writing until the connection calls its `onDrain`. */
-  readonly hasRoom: boolean;
-  /** How many bytes a stream may write at once while `hasRoom` is true. */
-  readonly roomBytes: number;
+  readonly hasSpace: boolean;
+  /** How many bytes a stream may write at once while `hasSpace` is true. */
+  readonly freeBytes: number;
   /** The largest frame that the client accepts. */
   readonly maxFrameBytes: number;
   /** Overrides the client protocol's encoding of watch batches. */
@@ -60,7 +60,7 @@ export interface BatchEncoder {
 /** Upper bound on a stream's credit, however much the client grants. */
 export const MAX_CREDIT_BYTES = 2 ** 40;
 
-export abstract class DoorStream {
+export abstract class ApiStream {
   protected readonly output: StreamOutput;
   protected readonly requestId: number;
   protected ended = false;
@@ -102,7 +102,7 @@ export abstract class DoorStream {
   }
 
   protected mayContinue(): boolean {
-    return this.credit > 0 && this.output.hasRoom;
+    return this.credit > 0 && this.output.hasSpace;
   }
 
   /**
@@ -127,7 +127,7 @@ export abstract class DoorStream {
 }
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
-type StreamOpener = (output: StreamOutput, requestId: number, reader: ByteReader) => DoorStream;
+type StreamOpener = (output: StreamOutput, requestId: number, reader: ByteReader) => ApiStream;
 
 /** Returns undefined for a request with a single response. */
 export function streamOpenerFor(opcode: number): StreamOpener | undefined {
@@ -147,7 +147,7 @@ const MAX_PAGE_BYTES = 4 * 1024 * 1024;
 const MAX_PAGE_RECORDS = 10_000;
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
-function openScan(output: StreamOutput, requestId: number, reader: ByteReader): DoorStream {
+function openScan(output: StreamOutput, requestId: number, reader: ByteReader): ApiStream {
   const timeoutMs = reader.varint();
   const creditBytes = reader.varint();
   const request = readScan(reader);
@@ -166,7 +166,7 @@ function openScan(output: StreamOutput, requestId: number, reader: ByteReader): 
  * - At most one fetch is in flight, and none starts while the credit is used up or the output is full.
  * - A page never exceeds the frame size limit.
  */
-class ScanStream extends DoorStream {
+class ScanStream extends ApiStream {
   private readonly call: CallOptions;
   /** True if the client granted no credit. It then gets a single page in a RESULT frame. */
   private readonly singlePage: boolean;
@@ -214,7 +214,7 @@ class ScanStream extends DoorStream {
             this.request.maxBytes,
             MAX_PAGE_BYTES,
             Math.max(1, this.output.maxFrameBytes >> 2),
-            this.singlePage ? MAX_PAGE_BYTES : this.output.roomBytes,
+            this.singlePage ? MAX_PAGE_BYTES : this.output.freeBytes,
           ),
         },
         this.call,
@@ -271,7 +271,7 @@ const PART_BYTES = 1024 * 1024;
 const DEFAULT_BATCH_ENCODER: BatchEncoder = { split: (batch) => [batch], write: writeBatch, fill: 1 / 2 };
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
-export function openWatch(output: StreamOutput, requestId: number, reader: ByteReader): DoorStream {
+export function openWatch(output: StreamOutput, requestId: number, reader: ByteReader): ApiStream {
   reader.varint();
   const creditBytes = reader.varint();
   const request = readWatch(reader);
@@ -290,7 +290,7 @@ export function openWatch(output: StreamOutput, requestId: number, reader: ByteR
  *   here.
  * - A batch larger than `PART_BYTES` is split across frames.
  */
-class WatchStream extends DoorStream {
+class WatchStream extends ApiStream {
   private readonly request: WatchRequest;
   private readonly encoder: BatchEncoder;
   private handle: WatchHandle | undefined;
@@ -387,7 +387,7 @@ function eventBytes(batch: WatchBatch, index: number): number {
 }
 
 /** @throws KvError PROTOCOL */
-function openSnapshot(output: StreamOutput, requestId: number, reader: ByteReader): DoorStream {
+function openSnapshot(output: StreamOutput, requestId: number, reader: ByteReader): ApiStream {
   const timeoutMs = reader.varint();
   const creditBytes = reader.varint();
   reader.expectEnd();
@@ -403,7 +403,7 @@ function openSnapshot(output: StreamOutput, requestId: number, reader: ByteReade
  *   chunk is buffered.
  * - The snapshot is released when the client disconnects or cancels.
  */
-class SnapshotFlow extends DoorStream {
+class SnapshotFlow extends ApiStream {
   private readonly call: CallOptions;
   private readonly gate = new BackpressureGate();
 

@@ -314,7 +314,7 @@ export class ClusterClient implements CallOwner {
     )
       return this.endpoints.pick(preferLeader, avoid);
     const { connection, state } = reauthentication;
-    return state === 'named' && connection.hasRoom ? connection : undefined;
+    return state === 'named' && connection.hasSpace ? connection : undefined;
   }
 
   /** Returns false if the call cannot be sent yet. */

@@ -144,7 +144,7 @@ export class Endpoints {
   pick(preferLeader: boolean, avoid: TcpConnection | undefined): TcpConnection | undefined {
     if (preferLeader) {
       const leader = this.leader;
-      if (leader !== undefined && leader !== avoid && leader.hasRoom) return leader;
+      if (leader !== undefined && leader !== avoid && leader.hasSpace) return leader;
       // Wait for a busy leader, which still responds sooner than any other node.
       if (leader !== undefined && leader !== avoid) return undefined;
     }
@@ -152,7 +152,7 @@ export class Endpoints {
     let fallback: TcpConnection | undefined;
     for (let i = 0; i < usable.length; i++) {
       const connection = usable[(this.nextIndex + i) % usable.length]!;
-      if (!connection.hasRoom) continue;
+      if (!connection.hasSpace) continue;
       if (connection === avoid) {
         fallback = connection;
         continue;

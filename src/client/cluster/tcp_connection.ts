@@ -189,7 +189,7 @@ export class TcpConnection {
   }
 
   /** True if the connection is usable and below the node's limit on concurrent requests. */
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     return this.usable && this.calls.size < this.welcome.limits.maxRequests;
   }
 

@@ -195,7 +195,7 @@ class SessionWriter {
     this.#draining = true;
     for (let write = this.#queue.first; write && !this.#isHeld(write); write = this.#queue.first) {
       if (this.#session.id === 0 && !this.#opening) this.#openSession();
-      if (!this.#session.hasRoom) break;
+      if (!this.#session.hasSpace) break;
       const timeoutMs = write.deadlineMs - this.#ports.clock.monotonicMs();
       if (timeoutMs <= 0) this.#refuse(write, this.#timeoutOf(write));
       else {
@@ -325,7 +325,7 @@ export class WriteSession {
     this.#window = Math.max(1, window);
   }
 
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     return this.id !== 0 && this.#nextSequence - this.#completedBelow < this.#window;
   }
 
@@ -338,7 +338,7 @@ export class WriteSession {
 
   /** Returns an id for a new write, or undefined without room. Pass each id to `end` exactly once. */
   tryBegin(): WriteId | undefined {
-    if (!this.hasRoom) return undefined;
+    if (!this.hasSpace) return undefined;
     return { session: this.id, sequence: this.#nextSequence++, acknowledgedBelow: this.#completedBelow };
   }
 

@@ -42,7 +42,7 @@ export type Limits = Config['limits'];
 export type StorageConfig = Config['storage'];
 export type RaftConfig = Config['raft'];
 export type MembershipConfig = Config['membership'];
-export type DoorConfig = Config['server'];
+export type ListenerConfig = Config['server'];
 export type NodeConfig = Config['node'];
 /** The configuration as callers supply it, with every setting optional. */
 export type ConfigInput = z.input<typeof configSchema> & {

@@ -26,7 +26,7 @@ import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { linkTree } from '../../storage/tables/linked_tree.ts';
 import { writeChecksummedJson } from '../directory/checksummed_json.ts';
 import { hasPeers } from '../directory/damaged_storage.ts';
-import { recoveredIdentity } from '../directory/founding.ts';
+import { recoveredIdentity } from '../directory/bootstrap.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
 import { beginLineage, LINEAGE_FILE, parentAt, readLineageFile } from '../directory/lineage_record.ts';
 import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';

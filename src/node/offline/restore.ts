@@ -10,7 +10,7 @@
  * - The revision never goes backwards for a client that saw writes newer than the snapshot. It is raised by
  *   `bumpRevision` and all earlier revisions are marked compacted, so reads and watches at an old revision
  *   fail.
- * - Founding members that restore the same snapshot with the same members and revision bump start with
+ * - Bootstrap members that restore the same snapshot with the same members and revision bump start with
  *   identical state and form one cluster.
  */
 import { createHash } from 'node:crypto';
@@ -22,7 +22,7 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import { openPortable } from '../../storage/snapshot/portable_file.ts';
 import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
 import type { LineageParent } from '../../wire/messages/lineage.ts';
-import { restoredIdentity } from '../directory/founding.ts';
+import { restoredIdentity } from '../directory/bootstrap.ts';
 import { writeIdentity } from '../directory/identity.ts';
 import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';

@@ -262,7 +262,7 @@ function drawStep(kind: FaultKind, id: number, atMs: number, { nodes, random }: 
       return { kind, ...outage, ...target(), ageMs: logUniform(400, 8_000, random) };
     case 'newSettings':
       return { kind, ...outage, ...target(), settings: drawSettings(random) };
-    case 'roomTaken':
+    case 'spaceTaken':
       return {
         kind,
         ...episode,

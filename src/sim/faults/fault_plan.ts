@@ -90,7 +90,7 @@ const stepSchema = z.discriminatedUnion('kind', [
   // Another program fills the disk just before disk operation number `operations` (0 means immediately). It
   // frees `backBytes` halfway through the step and the rest at the end.
   z.strictObject({
-    kind: z.literal('roomTaken'),
+    kind: z.literal('spaceTaken'),
     ...node,
     operations: z.number().int().min(0).max(1e6),
     leftBytes: z.number().int().min(0).max(1e12),

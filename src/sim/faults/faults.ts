@@ -297,15 +297,15 @@ export class Faults {
         this.#traceStep(step, lane);
         this.#keeper.expectDiskTrouble(id);
         memory.capacityBytes = memory.usedBytes() + step.freeBytes;
-        return () => memory.makeRoom();
-      case 'roomTaken':
+        return () => memory.makeSpace();
+      case 'spaceTaken':
         this.#traceStep(step, lane);
-        if (step.operations === 0) memory.takeRoom(step.leftBytes);
-        else memory.takeRoomAt(step.operations, step.leftBytes);
+        if (step.operations === 0) memory.takeSpace(step.leftBytes);
+        else memory.takeSpaceAt(step.operations, step.leftBytes);
         memory.copyOnWrite = step.copyOnWrite;
-        world.ports.timers.after(step.durationMs / 2, () => memory.giveRoom(step.backBytes));
+        world.ports.timers.after(step.durationMs / 2, () => memory.freeSpace(step.backBytes));
         return () => {
-          memory.makeRoom();
+          memory.makeSpace();
           memory.copyOnWrite = false;
         };
       case 'shortWrites':

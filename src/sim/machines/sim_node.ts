@@ -7,7 +7,7 @@
  * - The next incarnation opens the data that survived on disk.
  */
 
-import { startTcpDoor, type TcpDoor } from '../../api/tcp/door.ts';
+import { startTcpListener, type TcpListener } from '../../api/tcp/listener.ts';
 import { asError, isError, type KvError } from '../../foundation/errors.ts';
 import type { LogFields, Logger } from '../../foundation/observability/logger.ts';
 import { VERSION } from '../../foundation/version.ts';
@@ -72,7 +72,7 @@ export class SimNode {
   #lastConfiguration: Configuration | undefined;
   readonly #options: SimNodeOptions;
   #transport: NodeTransport | undefined;
-  #door: TcpDoor | undefined;
+  #door: TcpListener | undefined;
   #promotion: { stop(): void } | undefined;
 
   constructor(options: SimNodeOptions) {
@@ -144,7 +144,7 @@ export class SimNode {
         },
       });
       this.node = node;
-      this.#door = await this.#openDoor(node, incarnation);
+      this.#door = await this.#openApi(node, incarnation);
       this.#promotion = startAutoPromotion(node, incarnation.ports, logger);
       if (this.state === 'starting') this.state = 'up';
       return node;
@@ -182,10 +182,10 @@ export class SimNode {
     if (this.process === incarnation) this.#killProcess('process', false);
   }
 
-  #openDoor(node: KvorumNode, incarnation: SimProcess): Promise<TcpDoor> {
+  #openApi(node: KvorumNode, incarnation: SimProcess): Promise<TcpListener> {
     const { member, streams } = this.#options;
     const { config } = this;
-    return startTcpDoor({
+    return startTcpListener({
       service: node.service,
       config: { ...config.server, clientListen: member.clientAddress },
       limits: config.limits,

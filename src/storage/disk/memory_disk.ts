@@ -9,7 +9,7 @@
  * count from the time of the call. `fork` clones the disk, including unsynced changes, so that a test can
  * crash one run at each of its operations.
  *
- * `takeRoom` and `giveRoom` simulate other programs that use the disk. `takeRoomAt` can do so between a free
+ * `takeSpace` and `freeSpace` simulate other programs that use the disk. `takeSpaceAt` can do so between a free
  * space check and the write that relies on it.
  */
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -105,29 +105,29 @@ export class MemoryDisk implements Disk, FileHost {
 
   /**
    * Fills the disk at the nth next mutating operation. Anything that needs space, even a new directory entry,
-   * then fails with NO_SPACE until a removal, `crash` or `makeRoom`.
+   * then fails with NO_SPACE until a removal, `crash` or `makeSpace`.
    */
   fillAt(n: number): void {
     this.#fillAt = this.operations + n;
   }
 
   /** Simulates another program using all free space except `leftBytes`. Persists across crashes. */
-  takeRoom(leftBytes = 0): void {
+  takeSpace(leftBytes = 0): void {
     this.#leftForFilesBytes = this.usedBytes() + leftBytes;
   }
 
-  /** Calls `takeRoom` just before the nth next mutating operation. */
-  takeRoomAt(n: number, leftBytes = 0): void {
+  /** Calls `takeSpace` just before the nth next mutating operation. */
+  takeSpaceAt(n: number, leftBytes = 0): void {
     this.#consumeSpaceAt = { operation: this.operations + n, leftBytes };
   }
 
   /** Frees `bytes` of the space used by the other program, by default all of it. */
-  giveRoom(bytes = Number.POSITIVE_INFINITY): void {
+  freeSpace(bytes = Number.POSITIVE_INFINITY): void {
     this.#leftForFilesBytes += bytes;
   }
 
-  /** Removes all space limits set by `fillAt`, `takeRoom` and `capacityBytes`. */
-  makeRoom(): void {
+  /** Removes all space limits set by `fillAt`, `takeSpace` and `capacityBytes`. */
+  makeSpace(): void {
     this.#fillAt = -1;
     this.#filled = false;
     this.#consumeSpaceAt.operation = -1;
@@ -245,7 +245,7 @@ export class MemoryDisk implements Disk, FileHost {
       this.#filled = true;
       this.capacityBytes = this.usedBytes();
     }
-    if (this.operations === this.#consumeSpaceAt.operation) this.takeRoom(this.#consumeSpaceAt.leftBytes);
+    if (this.operations === this.#consumeSpaceAt.operation) this.takeSpace(this.#consumeSpaceAt.leftBytes);
     const isFull = this.#filled || this.#leftForFilesBytes !== Number.POSITIVE_INFINITY;
     const needsSpace = operation === 'create' || operation === 'link' || operation === 'makeDirectory';
     if (isFull && needsSpace && this.freeBytes() === 0)

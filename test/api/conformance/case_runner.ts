@@ -11,19 +11,19 @@ import type { KeySelection, RangeView } from '../../../src/client/types/store_ty
 import type { ErrorCode } from '../../../src/foundation/errors.ts';
 import { sleep } from '../../waiting.ts';
 import {
-  type Door,
-  type DoorCompare,
-  type DoorEntry,
-  DoorError,
-  type DoorEvent,
-  type DoorOperation,
-  type DoorResponse,
-  type DoorResult,
-  type DoorWatch,
-} from './door.ts';
+  type ApiClient,
+  type ApiCompare,
+  type ApiEntry,
+  ConformanceError,
+  type ApiEvent,
+  type ApiOperation,
+  type ApiResponse,
+  type ApiResult,
+  type ApiWatch,
+} from './api_client.ts';
 
 export type Request =
-  | DoorOperation
+  | ApiOperation
   | { readonly type: 'compact'; readonly revision: number }
   | { readonly type: 'setQuota'; readonly prefix: string; readonly settings: QuotaSettings }
   | { readonly type: 'removeQuota'; readonly prefix: string }
@@ -32,7 +32,7 @@ export type Request =
   | { readonly type: 'grant'; readonly lease: bigint; readonly ttlMs: number }
   | { readonly type: 'revoke' | 'keepAlive' | 'lease'; readonly lease: bigint }
   | { readonly type: 'leases' }
-  | ({ readonly type: 'watch' } & DoorWatch);
+  | ({ readonly type: 'watch' } & ApiWatch);
 /** A request and its expected formatted response. An error is written as `! CODE`. */
 export type Step = readonly [Request, string];
 export interface Case {
@@ -61,8 +61,8 @@ export class CaseRunner {
    * `other`. Expected error codes are mapped to the codes that `door` reports.
    */
   async run(
-    door: Door,
-    other: Door,
+    api: ApiClient,
+    other: ApiClient,
     { steps }: Case,
   ): Promise<{ readonly said: string[]; readonly expected: string[] }> {
     const run = ++this.#runs;
@@ -73,60 +73,60 @@ export class CaseRunner {
     };
     const said: string[] = [];
     for (const [request] of steps) {
-      const asked = isQuotaRequest(request) && door.quotas === undefined ? other : door;
+      const asked = isQuotaRequest(request) && api.quotas === undefined ? other : api;
       said.push(await this.#runStep(asked, request, names));
     }
     const expected = steps.map(([, text]) =>
-      text.startsWith('! ') ? `! ${door.reportedCode(text.slice(2) as ErrorCode)}` : text,
+      text.startsWith('! ') ? `! ${api.reportedCode(text.slice(2) as ErrorCode)}` : text,
     );
     return { said, expected };
   }
 
-  async #runStep(door: Door, request: Request, names: RunScope): Promise<string> {
+  async #runStep(api: ApiClient, request: Request, names: RunScope): Promise<string> {
     try {
-      return await runRequest(door, request, names);
+      return await runRequest(api, request, names);
     } catch (error) {
-      if (!(error instanceof DoorError)) throw error;
+      if (!(error instanceof ConformanceError)) throw error;
       return `! ${error.code}`;
     }
   }
 }
 
-async function runRequest(door: Door, request: Request, names: RunScope): Promise<string> {
+async function runRequest(api: ApiClient, request: Request, names: RunScope): Promise<string> {
   const { base, firstLease } = names;
   switch (request.type) {
     case 'compact':
-      await door.compact(request.revision + base);
+      await api.compact(request.revision + base);
       return 'compacted';
     case 'setQuota':
     case 'removeQuota':
     case 'quotas':
-      return runQuotaRequest(door, request, names);
+      return runQuotaRequest(api, request, names);
     case 'grant':
-      return `granted ${await door.grant(request.lease + firstLease, request.ttlMs)} ms`;
+      return `granted ${await api.grant(request.lease + firstLease, request.ttlMs)} ms`;
     case 'revoke':
-      await door.revoke(request.lease + firstLease);
+      await api.revoke(request.lease + firstLease);
       return 'revoked';
     case 'keepAlive':
-      await door.keepAlive(request.lease + firstLease);
+      await api.keepAlive(request.lease + firstLease);
       return 'kept';
     case 'lease': {
-      const found = await door.lease(request.lease + firstLease);
+      const found = await api.lease(request.lease + firstLease);
       if (found === undefined) return 'no lease';
       return [`${found.ttlMs} ms`, ...found.keys.map((key) => formatKey(key, names))].join(' ');
     }
     case 'leases': {
-      const own = (await door.leases()).filter((id) => id > firstLease && id < firstLease + 1_000n);
+      const own = (await api.leases()).filter((id) => id > firstLease && id < firstLease + 1_000n);
       return `leases ${own.map((id) => id - firstLease).join(' ')}`.trim();
     }
     case 'watch': {
       const { fromRevision, keys, prevKv, events } = request;
       const from = fromRevision + base;
-      const seen = await door.watch({ keys: scopeKeys(keys, names), fromRevision: from, prevKv, events });
+      const seen = await api.watch({ keys: scopeKeys(keys, names), fromRevision: from, prevKv, events });
       return seen.map((event) => formatEvent(event, names)).join(', ');
     }
     default:
-      return formatResponse(await door.run(scopeOperation(request, names)), names);
+      return formatResponse(await api.run(scopeOperation(request, names)), names);
   }
 }
 
@@ -136,8 +136,8 @@ function isQuotaRequest({ type }: Request): boolean {
   return type === 'setQuota' || type === 'removeQuota' || type === 'quotas';
 }
 
-async function runQuotaRequest({ quotas }: Door, request: QuotaRequest, names: RunScope): Promise<string> {
-  if (quotas === undefined) throw new Error('no door to ask for quotas');
+async function runQuotaRequest({ quotas }: ApiClient, request: QuotaRequest, names: RunScope): Promise<string> {
+  if (quotas === undefined) throw new Error('no api to ask for quotas');
   switch (request.type) {
     case 'setQuota':
       await quotas.set(names.prefix + request.prefix, request.settings);
@@ -170,14 +170,14 @@ function formatQuota(
     maxKeys,
     bytes,
     maxBytes,
-  }: Awaited<ReturnType<NonNullable<Door['quotas']>['list']>>[number],
+  }: Awaited<ReturnType<NonNullable<ApiClient['quotas']>['list']>>[number],
   names: RunScope,
 ): string {
   const own = bytes - keys * names.prefix.length;
   return `${formatKey(prefix, names)} ${keys} of ${maxKeys} keys, ${own} of ${maxBytes} bytes`;
 }
 
-function scopeOperation(operation: DoorOperation, names: RunScope): DoorOperation {
+function scopeOperation(operation: ApiOperation, names: RunScope): ApiOperation {
   switch (operation.type) {
     case 'put': {
       const { key, lease, ...rest } = operation;
@@ -196,7 +196,7 @@ function scopeOperation(operation: DoorOperation, names: RunScope): DoorOperatio
       };
     }
     case 'txn': {
-      const inner = (one: DoorOperation): DoorOperation => scopeOperation(one, names);
+      const inner = (one: ApiOperation): ApiOperation => scopeOperation(one, names);
       const compare = operation.compare.map((one) => scopeCompare(one, names));
       return { type: 'txn', compare, then: operation.then.map(inner), else: operation.else.map(inner) };
     }
@@ -228,7 +228,7 @@ function scopeView(view: RangeView, { base }: RunScope): RangeView {
   return { ...view, ...moved };
 }
 
-function scopeCompare(compare: DoorCompare, names: RunScope): DoorCompare {
+function scopeCompare(compare: ApiCompare, names: RunScope): ApiCompare {
   const { key, end, prefix } = compare;
   const where = {
     ...(key === undefined ? {} : { key: scopeKey(key, names) }),
@@ -246,12 +246,12 @@ function scopeCompare(compare: DoorCompare, names: RunScope): DoorCompare {
     : { ...where, is, value: compare.value };
 }
 
-function formatResponse({ revision, result }: DoorResponse, names: RunScope): string {
+function formatResponse({ revision, result }: ApiResponse, names: RunScope): string {
   return `${formatResult(result, names)} @${revision - names.base}`;
 }
 
-function formatResult(result: DoorResult, names: RunScope): string {
-  const was = (entries: readonly DoorEntry[]): string =>
+function formatResult(result: ApiResult, names: RunScope): string {
+  const was = (entries: readonly ApiEntry[]): string =>
     entries.length === 0 ? '' : ` was ${formatEntries(entries, names)}`;
   switch (result.type) {
     case 'put':
@@ -267,7 +267,7 @@ function formatResult(result: DoorResult, names: RunScope): string {
   }
 }
 
-function formatEntries(entries: readonly DoorEntry[], names: RunScope): string {
+function formatEntries(entries: readonly ApiEntry[], names: RunScope): string {
   return entries.map((entry) => formatEntry(entry, names)).join(', ');
 }
 
@@ -275,7 +275,7 @@ function formatEntries(entries: readonly DoorEntry[], names: RunScope): string {
  * Formats an entry as `a=1 c2m3v2` (create revision 2, mod revision 3, version 2), followed by its lease, if
  * any.
  */
-function formatEntry(entry: Omit<DoorEntry, 'lease'> & { readonly lease?: bigint }, names: RunScope): string {
+function formatEntry(entry: Omit<ApiEntry, 'lease'> & { readonly lease?: bigint }, names: RunScope): string {
   const { key, value, createRevision, modRevision, version, lease = 0n } = entry;
   const created = createRevision === 0 ? 0 : createRevision - names.base;
   const attached = lease === 0n ? '' : ` L${lease - names.firstLease}`;
@@ -287,6 +287,6 @@ function formatKey(key: string, { prefix }: RunScope): string {
   return key.slice(prefix.length);
 }
 
-function formatEvent({ type, entry, previous }: DoorEvent, names: RunScope): string {
+function formatEvent({ type, entry, previous }: ApiEvent, names: RunScope): string {
   return `${type} ${formatEntry(entry, names)}${previous === undefined ? '' : ` was ${formatEntry(previous, names)}`}`;
 }

@@ -4,9 +4,9 @@
  */
 import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
 import type { Case, Step } from './case_runner.ts';
-import type { DoorCompare, DoorDelete, DoorOperation, DoorPut, DoorRange, DoorTxn } from './door.ts';
+import type { ApiCompare, ApiDelete, ApiOperation, ApiPut, ApiRange, ApiTxn } from './api_client.ts';
 
-const put = (key: string, value?: string, more: Partial<DoorPut> = {}): DoorPut => ({
+const put = (key: string, value?: string, more: Partial<ApiPut> = {}): ApiPut => ({
   type: 'put',
   key,
   ...(value === undefined ? {} : { value }),
@@ -14,22 +14,22 @@ const put = (key: string, value?: string, more: Partial<DoorPut> = {}): DoorPut 
 });
 const keysOf = (keys: string | KeySelection): KeySelection =>
   typeof keys === 'string' ? { key: keys } : keys;
-const del = (keys: string | KeySelection, more: Partial<DoorDelete> = {}): DoorDelete => ({
+const del = (keys: string | KeySelection, more: Partial<ApiDelete> = {}): ApiDelete => ({
   type: 'delete',
   keys: keysOf(keys),
   ...more,
 });
-const get = (keys: string | KeySelection, view?: RangeView, more: Partial<DoorRange> = {}): DoorRange => ({
+const get = (keys: string | KeySelection, view?: RangeView, more: Partial<ApiRange> = {}): ApiRange => ({
   type: 'range',
   keys: keysOf(keys),
   ...(view === undefined ? {} : { view }),
   ...more,
 });
 const txn = (
-  compare: readonly DoorCompare[],
-  then: readonly DoorOperation[],
-  otherwise: readonly DoorOperation[] = [],
-): DoorTxn => ({ type: 'txn', compare, then, else: otherwise });
+  compare: readonly ApiCompare[],
+  then: readonly ApiOperation[],
+  otherwise: readonly ApiOperation[] = [],
+): ApiTxn => ({ type: 'txn', compare, then, else: otherwise });
 const ALL_KEYS: KeySelection = { prefix: '' };
 
 /** Writes five keys at revisions 1 to 6. Key `b` is written twice. */
@@ -100,7 +100,7 @@ const RANGES: readonly Case[] = [
     ],
   },
   {
-    name: 'range: sequential reads see what was written through the same door',
+    name: 'range: sequential reads see what was written through the same api',
     steps: [...PUT_FIVE_KEYS, [get('a', {}, { level: 'sequential' }), `[${A}] of 1 @6`]],
   },
   {
@@ -205,7 +205,7 @@ const WRITES: readonly Case[] = [
   },
 ];
 
-function compareCase(name: string, compare: DoorCompare, holds: boolean): Case {
+function compareCase(name: string, compare: ApiCompare, holds: boolean): Case {
   const expected = holds ? 'yes {} @6' : 'no {} @6';
   return { name: `compare: ${name}`, steps: [...PUT_FIVE_KEYS, [txn([compare], []), expected]] };
 }
@@ -261,7 +261,7 @@ const COMPARES: readonly Case[] = [
   },
 ];
 
-const NESTED: DoorTxn = txn(
+const NESTED: ApiTxn = txn(
   [{ key: 'a', value: '1' }],
   [
     put('b', 'then', { prevKv: true }),
@@ -272,7 +272,7 @@ const NESTED: DoorTxn = txn(
 );
 
 /** A transaction nested ten levels deep. */
-let deepTxn: DoorOperation = put('deep', '1');
+let deepTxn: ApiOperation = put('deep', '1');
 for (let depth = 0; depth < 10; depth++) deepTxn = txn([], [deepTxn]);
 
 const TXNS: readonly Case[] = [

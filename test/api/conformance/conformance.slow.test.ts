@@ -1,6 +1,6 @@
 /**
  * Runs the cases of cases.ts through every door of one store: embedded API, client protocol, gRPC, JSON
- * gateway, REST and NATS. To cover a new door, add a `Door` implementation to the list below.
+ * gateway, REST and NATS. To cover a new door, add a `ApiClient` implementation to the list below.
  */
 // needs: nats-server
 
@@ -12,13 +12,13 @@ import { NatsServer } from '../../nats/nats_server.ts';
 import { test } from '../../suite.ts';
 import { CaseRunner } from './case_runner.ts';
 import { CASES } from './cases.ts';
-import type { Door } from './door.ts';
-import { EtcdDoorClient } from './etcd_door.ts';
+import type { ApiClient } from './api_client.ts';
+import { EtcdApiClient } from './etcd_api_client.ts';
 import { grpcTransport, jsonTransport } from './etcd_transport.ts';
 import { natsFetch } from './nats_fetch.ts';
 import { startTestServer, type TestServer } from './one_server.ts';
-import { RestDoorClient } from './rest_door.ts';
-import { StoreDoor } from './store_door.ts';
+import { RestApiClient } from './rest_api_client.ts';
+import { StoreApiClient } from './store_api_client.ts';
 
 /** Low limits make oversized requests cheap to build. */
 const LIMITS = {
@@ -32,7 +32,7 @@ let nats: NatsServer | undefined;
 let one: TestServer;
 let runner: CaseRunner;
 let caller: NatsConnection | undefined;
-const doors: Door[] = [];
+const doors: ApiClient[] = [];
 
 test.before(async () => {
   nats = binaries && (await NatsServer.start(binaries['nats-server']));
@@ -41,22 +41,22 @@ test.before(async () => {
   const { tcp, etcd, server } = one;
   runner = new CaseRunner(() => server.service.status().revision);
   doors.push(
-    new StoreDoor('embedded', one.embedded()),
-    new StoreDoor('tcp', await connect({ endpoints: [tcp] })),
-    new EtcdDoorClient(grpcTransport(etcd)),
-    new EtcdDoorClient(jsonTransport(etcd)),
-    new RestDoorClient(tcp),
+    new StoreApiClient('embedded', one.embedded()),
+    new StoreApiClient('tcp', await connect({ endpoints: [tcp] })),
+    new EtcdApiClient(grpcTransport(etcd)),
+    new EtcdApiClient(jsonTransport(etcd)),
+    new RestApiClient(tcp),
   );
   if (nats === undefined) return;
   caller = await connectNats({ servers });
   doors.push(
-    new StoreDoor('nats', await connect({ nats: { servers } })),
-    new RestDoorClient(tcp, 'calls over nats', natsFetch(caller)),
+    new StoreApiClient('nats', await connect({ nats: { servers } })),
+    new RestApiClient(tcp, 'calls over nats', natsFetch(caller)),
   );
 });
 
 test.after(async () => {
-  for (const door of doors) await door.close();
+  for (const api of doors) await api.close();
   await caller?.close();
   await one.stop();
   await nats?.stop();
@@ -70,10 +70,10 @@ test('there are cases of every kind, each with a name of its own', () => {
 
 for (const one of CASES) {
   test(one.name, async () => {
-    for (const door of doors) {
+    for (const api of doors) {
       // Requests that a door does not support fall back to the first door.
-      const { said, expected } = await runner.run(door, doors[0] as Door, one);
-      assert.equal(said, expected, `through ${door.name}`);
+      const { said, expected } = await runner.run(api, doors[0] as ApiClient, one);
+      assert.equal(said, expected, `through ${api.name}`);
     }
   });
 }

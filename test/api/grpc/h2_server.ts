@@ -40,7 +40,7 @@ export interface H2ServerOptions {
   readonly answer?: (request: TestRequest) => void;
   /** Called when a request begins. */
   readonly begin?: (request: TestRequest) => void;
-  readonly roomAgain?: (request: TestRequest) => void;
+  readonly spaceAgain?: (request: TestRequest) => void;
 }
 
 export function respond(stream: Http2Stream, body: Uint8Array | undefined): void {
@@ -80,7 +80,7 @@ export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Se
           aborted() {
             request.aborted = true;
           },
-          onDrain: () => options.roomAgain?.(request),
+          onDrain: () => options.spaceAgain?.(request),
           goingAway: () => undefined,
         };
       },

@@ -233,13 +233,13 @@ test('a receiver that fills its stream is told when there is room again', async 
       stream.headers(200, [], false);
       writeMore(stream);
     },
-    roomAgain({ stream }) {
+    spaceAgain({ stream }) {
       told++;
       writeMore(stream);
     },
   });
   function writeMore(stream: (typeof server.requests)[number]['stream']): void {
-    while (written < 40 && stream.hasRoom) {
+    while (written < 40 && stream.hasSpace) {
       written++;
       const start = stream.beginData();
       stream.out.bytes(part);

@@ -50,7 +50,7 @@ async function scanBinary(lab: NatsLab): Promise<string[]> {
 if (binaries !== undefined)
   for (const maxPayload of [4_096, 65_536]) {
     /** What remains beside the headers. */
-    const roomBytes = Math.max(maxPayload - 4_096, maxPayload / 4);
+    const freeBytes = Math.max(maxPayload - 4_096, maxPayload / 4);
     const keys = Array.from({ length: 100 }, (_, i) => `k${String(i).padStart(3, '0')}`);
     let started: Promise<NatsLab> | undefined;
     const labWithKeys = (): Promise<NatsLab> =>
@@ -58,9 +58,9 @@ if (binaries !== undefined)
         async (lab) => {
           const store = lab.testServer.embedded();
           // JSON needs six bytes for each of these, and every fifth value nearly fills a message alone.
-          const escaped = '\u0001'.repeat(roomBytes / 24);
+          const escaped = '\u0001'.repeat(freeBytes / 24);
           for (const [i, key] of keys.entries())
-            await store.put(key, i % 5 === 4 ? 'x'.repeat(roomBytes - 200) : escaped);
+            await store.put(key, i % 5 === 4 ? 'x'.repeat(freeBytes - 200) : escaped);
           return lab;
         },
       ));
@@ -93,7 +93,7 @@ if (binaries !== undefined)
       assert.is((await store.get('large'))?.length, 2 * maxPayload);
       const { headers } = await lab.message('get', '{"key":"large"}', AS_JSON);
       assert.is(headers?.get('Kvorum-Code'), 'FRAME_TOO_LARGE');
-      assert.match(headers?.get('Nats-Service-Error') ?? '', `limit is ${roomBytes}`);
+      assert.match(headers?.get('Nats-Service-Error') ?? '', `limit is ${freeBytes}`);
       await store.delete('large');
     });
   }

@@ -29,8 +29,8 @@ class StreamFixture {
     const { bus } = this;
     const ports = this.time.ports();
     const budget = new ResponseBudget({ limitBytes: 64 * MIB, ports });
-    const [roomAgain, stalled] = [() => this.streams.onDrain(), () => undefined];
-    this.output = new ResponseOutput({ bus, budget, maxBytes: MIB, onDrain: roomAgain, onStalled: stalled });
+    const [spaceAgain, stalled] = [() => this.streams.onDrain(), () => undefined];
+    this.output = new ResponseOutput({ bus, budget, maxBytes: MIB, onDrain: spaceAgain, onStalled: stalled });
     this.streams = new MessageStreams({ bus, subjects: subjectsOf('main'), nodeId: 1, ports, maxStreams: 2 });
     this.client = bus.subscribe(INBOX, (message) => {
       this.received.push(message);

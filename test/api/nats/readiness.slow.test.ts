@@ -3,7 +3,7 @@
  * to any group member.
  */
 import * as assert from 'uvu/assert';
-import { startNatsDoor } from '../../../src/api/nats/door.ts';
+import { startNatsListener } from '../../../src/api/nats/listener.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { type BusMessage, isNoResponders } from '../../../src/foundation/nats/bus.ts';
@@ -26,7 +26,7 @@ test('a node takes requests that any node may answer only while it is ready', as
   };
   const { server: config, limits } = parseConfig({});
   const answers = new ResponseBudget({ limitBytes: config.maxQueuedBytes, ports });
-  const door = await startNatsDoor({ bus, cluster: 'main', service, config, limits, ports, answers });
+  const door = await startNatsListener({ bus, cluster: 'main', service, config, limits, ports, answers });
   const isAnswered = async (): Promise<boolean> => {
     const got: BusMessage[] = [];
     const inbox = bus.subscribe('inbox', (message) => void got.push(message));

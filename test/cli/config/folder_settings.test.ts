@@ -11,7 +11,7 @@ import type { NodeFacts } from '../../../src/cli/config/folder_settings.ts';
 import { readSettings, type SettingOptions } from '../../../src/cli/config/setting_options.ts';
 import { type GlobalOptions, resolveCredentials, tlsOf } from '../../../src/cli/endpoints.ts';
 import { parseMembers } from '../../../src/cli/serve.ts';
-import { singleNodeIdentity } from '../../../src/node/directory/founding.ts';
+import { singleNodeIdentity } from '../../../src/node/directory/bootstrap.ts';
 import { writeIdentity } from '../../../src/node/directory/identity.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';

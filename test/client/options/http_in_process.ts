@@ -3,7 +3,7 @@
 import { gateway } from '../../../src/api/grpc/gateway.ts';
 import { etcdMethods } from '../../../src/api/grpc/services/methods.ts';
 import { type HttpResponse, splitUrl } from '../../../src/api/http/exchange.ts';
-import { restDoor } from '../../../src/api/rest/rest_door.ts';
+import { restApi } from '../../../src/api/rest/rest_api.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { maxRequestValues } from '../../../src/wire/bytes/request_size.ts';
@@ -30,7 +30,7 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
     onError,
     maxValues: maxRequestValues(limits),
   });
-  const handler = restDoor({ service, limits, ports, others, onError });
+  const handler = restApi({ service, limits, ports, others, onError });
   const hangUps: (() => void)[] = [];
   const send: Send = (method, url, { body = '', headers = {} } = {}) =>
     new Promise((resolve, reject) => {
@@ -46,7 +46,7 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
           const chunk = (part: string | Uint8Array): void => {
             stream.text += String(part);
           };
-          return { hasRoom: true, chunk, end: () => undefined, abort: () => undefined };
+          return { hasSpace: true, chunk, end: () => undefined, abort: () => undefined };
         },
         onAborted: (run) => void hangUps.push(run),
         onDrain: () => undefined,

@@ -241,7 +241,7 @@ test('a full disk: no room is promised, hard states still go through, and it hea
   assert.is(again.hardState.term, 12);
 });
 
-test('hasRoom itself tries again when a second has passed', async () => {
+test('hasSpace itself tries again when a second has passed', async () => {
   const disk = new MemoryDisk({ capacityBytes: 5000 });
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ports, segmentSizeBytes: 8192, preallocateBytes: 4096 });

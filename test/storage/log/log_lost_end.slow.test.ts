@@ -238,7 +238,7 @@ test('a full disk leaves the mark as it was', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { segmentSizeBytes: 1 << 16, preallocateBytes: 1 << 14 });
   await disk.remove(DURABLE_MARK_PATH);
-  disk.takeRoom();
+  disk.takeSpace();
   await log.append(HARD_STATE, entries(1, 5, 1), true);
   await log.close();
   assert.is((await openLog(disk)).lastIndex(), 5);

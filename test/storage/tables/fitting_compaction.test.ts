@@ -18,10 +18,10 @@ import { type Cell, OPTIONS, SimulatedStore } from './paper_store.ts';
 const FREE_BYTES = 2.5 * OPTIONS.tableSizeBytes;
 
 /**
- * Returns a function that shrinks a compaction to fit `roomBytes`, assuming that the merge drops no records.
+ * Returns a function that shrinks a compaction to fit `freeBytes`, assuming that the merge drops no records.
  */
-function fitWithin(store: SimulatedStore, roomBytes: number): (picked: Compaction) => Compaction | undefined {
-  const fits = (merge: Merge): boolean => bytesOfTables(merge.inputs.flat()) <= roomBytes;
+function fitWithin(store: SimulatedStore, freeBytes: number): (picked: Compaction) => Compaction | undefined {
+  const fits = (merge: Merge): boolean => bytesOfTables(merge.inputs.flat()) <= freeBytes;
   return (picked) => (picked.kind === 'move' ? picked : fitToFreeSpace(store.levels, picked, OPTIONS, fits));
 }
 

@@ -222,13 +222,13 @@ export async function checkFault(trial: CrashSetup, fault: Fault, at: number, se
     if (life.opened !== undefined) await assertReadsAfterFault(trial, life.opened, progress, fault);
     await life.end().catch(assertExpectedError);
     const restarted = disk.fork();
-    restarted.makeRoom();
+    restarted.makeSpace();
     restarted.crash('none', () => 0);
     await recover(trial, restarted, progress, seed, false);
     const rule = LOSS_RULES[seed % LOSS_RULES.length]!;
     const cut = disk.fork();
     cut.crash(rule, seeded(seed));
-    cut.makeRoom();
+    cut.makeSpace();
     await recover(trial, cut, progress, seed, false);
   } catch (error) {
     life.ports.stop();

@@ -119,7 +119,7 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
   }
 
   message({ ID }: { ID: bigint }): void {
-    if (this.#pending >= MAX_PENDING || !this.#call.hasRoom) throw etcdError('RequestTooManyRequests');
+    if (this.#pending >= MAX_PENDING || !this.#call.hasSpace) throw etcdError('RequestTooManyRequests');
     // 0 is never a valid lease id, so respond as for an expired lease.
     if (ID === 0n) return this.#call.send({ header: this.#headers.header(), ID, TTL: 0 });
     this.#pending++;

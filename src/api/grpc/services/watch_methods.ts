@@ -72,8 +72,8 @@ class WatchStream implements StreamHandler<WatchRequest> {
     this.#leaderCheck = new LeaderCheck(this.#headers, call.context, ports, (error) => this.endStream(error));
   }
 
-  get hasRoom(): boolean {
-    return !this.#closed && this.#call.hasRoom;
+  get hasSpace(): boolean {
+    return !this.#closed && this.#call.hasSpace;
   }
 
   message({ create_request, cancel_request, progress_request }: WatchRequest): void {
@@ -94,7 +94,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
 
   onDrain(): void {
     for (const watch of [...this.#watches.values()]) {
-      if (!this.hasRoom) return;
+      if (!this.hasSpace) return;
       watch.resume();
     }
   }
@@ -295,8 +295,8 @@ class WatchSession {
   /** Sends the queued batches after backpressure ends, then resumes delivery. */
   resume(): void {
     if (!this.#paused || this.#handle === undefined || this.#closed) return;
-    while (this.#queued.length > 0 && this.#stream.hasRoom) this.#send(this.#queued.shift()!);
-    if (this.#queued.length > 0 || !this.#stream.hasRoom || this.#closed) return;
+    while (this.#queued.length > 0 && this.#stream.hasSpace) this.#send(this.#queued.shift()!);
+    if (this.#queued.length > 0 || !this.#stream.hasSpace || this.#closed) return;
     this.#paused = false;
     this.#handle.resume();
   }
@@ -329,13 +329,13 @@ class WatchSession {
 
   #deliver(batch: WatchBatch): boolean {
     if (this.#closed) return false;
-    if (!this.#created || this.#handle === undefined || !this.#stream.hasRoom) {
+    if (!this.#created || this.#handle === undefined || !this.#stream.hasSpace) {
       this.#queued.push(batch);
       this.#paused = true;
       return false;
     }
     this.#send(batch);
-    this.#paused = !this.#stream.hasRoom;
+    this.#paused = !this.#stream.hasSpace;
     return !this.#paused;
   }
 

@@ -32,8 +32,8 @@ export const INCREMENT_ROUTE: Route = jsonRoute({
   summary: 'Adds to a whole number that stands as decimal text; a missing key counts as 0.',
   body: Increment,
   answer: component('Sum', z.object({ value: z.int().describe('After the addition.') })),
-  async handle({ door, request, options, body }) {
-    const { service, counters, limits } = door;
+  async handle({ api, request, options, body }) {
+    const { service, counters, limits } = api;
     const key = body.keyEncoding === undefined ? Buffer.from(body.key) : decodeBase64('key', body.key);
     const operation = incrementOperation(key, body, limits);
     const command = { type: 'write', id: NO_WRITE_ID, operation } as const;
@@ -41,7 +41,7 @@ export const INCREMENT_ROUTE: Route = jsonRoute({
       // One transaction has one user, address, id and trace, so only requests that agree may share it.
       const { identity, caller, request: context } = options;
       const group = JSON.stringify([identity, caller, request.header(REQUEST_ID), context?.trace]);
-      return counters.compareAndSet(counterStoreOf(door, options), operation, group);
+      return counters.compareAndSet(counterStoreOf(api, options), operation, group);
     };
     const writeOnce = async (): Promise<number> =>
       (await write(service, command, 'increment', options)).value;

@@ -178,7 +178,7 @@ export const KEY_ROUTES: readonly Route[] = [
       if (key !== undefined) return readKey(call, key, call);
       if (call.headers['if-match'] !== undefined)
         throw new KvError('INVALID_ARGUMENT', 'a list of keys takes no if-match header');
-      const page = await readPage(call.door, call.query, call.options);
+      const page = await readPage(call.api, call.query, call.options);
       call.answer.send(200, JSON_TYPE, page);
     },
   }),
@@ -222,7 +222,7 @@ function readRoute(method: Method, { name, path, inPath, inQuery }: KeyLocation)
 }
 
 async function readKey(
-  { door, request, answer, options }: Omit<RoutedRequest, 'path'>,
+  { api, request, answer, options }: Omit<RoutedRequest, 'path'>,
   key: Uint8Array,
   {
     query,
@@ -232,7 +232,7 @@ async function readKey(
     readonly headers: Conditions;
   },
 ): Promise<void> {
-  const found = await door.service.get({ key: storedKey(key), ...readOptionsOf(query) }, options);
+  const found = await api.service.get({ key: storedKey(key), ...readOptionsOf(query) }, options);
   const { record } = found;
   if (record === undefined) throw keyNotFound(found.revision);
   const { 'if-match': match = '*', 'if-none-match': none = [] } = headers;
@@ -269,7 +269,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
       answer: WriteResponse,
       answerHeaders: ({ revision }) => ({ etag: formatEtag(revision) }),
       async handle(call) {
-        const { door, request, options, id, query, headers } = call;
+        const { api, request, options, id, query, headers } = call;
         const { ttl: ttlMs = 0, lease, keepTtl, appendRevision } = query;
         const key = storedKey(requireKey(call));
         const condition = conditionOf(key, headers);
@@ -287,7 +287,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
           ...(appendRevision ? { appendRevision } : keepTtl && { keepTtl }),
         } as const;
         const { revision } = await (condition === undefined && lease === undefined
-          ? write(door.service, { type: 'write', id, operation }, 'put', options)
+          ? write(api.service, { type: 'write', id, operation }, 'put', options)
           : writeIf(call, condition, operation));
         return { revision };
       },
@@ -319,7 +319,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
  * @throws HttpProblem 412, with the current ETag, if the condition fails
  */
 async function writeIf(
-  { door, options, id }: Pick<RoutedRequest, 'door' | 'options' | 'id'>,
+  { api, options, id }: Pick<RoutedRequest, 'api' | 'options' | 'id'>,
   condition: WriteCondition | undefined,
   operation: Operation & { readonly type: 'put' | 'delete' },
 ): Promise<TxnResult> {
@@ -327,7 +327,7 @@ async function writeIf(
   // Only a condition needs the read, and with it the permission to read.
   const otherwise = condition === undefined ? [] : [readCurrent(operation.key)];
   const [success, failure] = isNegated ? [otherwise, [operation]] : [[operation], otherwise];
-  const result = await write(door.service, { type: 'txn', id, compares, success, failure }, 'txn', options);
+  const result = await write(api.service, { type: 'txn', id, compares, success, failure }, 'txn', options);
   const [found] = result.results;
   if (found?.type === operation.type) return result;
   throw found?.type === 'range' && condition !== undefined

@@ -29,8 +29,8 @@ export const LEASE_ROUTES: readonly Route[] = [
     path: LEASES,
     summary: 'Lists all leases.',
     answer: component('Leases', z.object({ revision, leases: z.array(leaseText) })),
-    async handle({ door, options }) {
-      const { revision, leases } = await door.service.leases.list(options);
+    async handle({ api, options }) {
+      const { revision, leases } = await api.service.leases.list(options);
       return { revision, leases: leases.map(textOf) };
     },
   }),
@@ -45,14 +45,14 @@ export const LEASE_ROUTES: readonly Route[] = [
       id: leaseId.optional().describe('The id that it is to have; missing: the store chooses one.'),
     },
     answer: Lease,
-    async handle({ door, options, id, query }) {
+    async handle({ api, options, id, query }) {
       const command = {
         type: 'leaseGrant',
         id,
         lease: query.id ?? 0n,
         ttlMs: query.ttl,
       } as const;
-      const { lease, ttlMs } = await write(door.service, command, 'lease', options);
+      const { lease, ttlMs } = await write(api.service, command, 'lease', options);
       return { lease: textOf(lease), ttlMs };
     },
   }),
@@ -63,8 +63,8 @@ export const LEASE_ROUTES: readonly Route[] = [
     summary: 'Shows what is left of a lease, and its keys.',
     inPath: PATH_PARAMS,
     answer: component('LeaseState', z.object({ ...Lease.shape, remainingMs: count, keys: z.array(KeyName) })),
-    async handle({ door, options, path: { lease } }) {
-      const { ttlMs, remainingMs, keys } = await door.service.leases.timeToLive(lease, true, options);
+    async handle({ api, options, path: { lease } }) {
+      const { ttlMs, remainingMs, keys } = await api.service.leases.timeToLive(lease, true, options);
       if (remainingMs < 0) throw leaseNotFound(lease);
       return { lease: textOf(lease), ttlMs, remainingMs, keys: keys.map((key) => keyJson(userKey(key))) };
     },
@@ -77,9 +77,9 @@ export const LEASE_ROUTES: readonly Route[] = [
     isKeyed: true,
     inPath: PATH_PARAMS,
     answer: WriteResponse,
-    async handle({ door, options, id, path: { lease } }) {
+    async handle({ api, options, id, path: { lease } }) {
       const command = { type: 'leaseRevoke', id, lease } as const;
-      const { revision } = await write(door.service, command, 'done', options);
+      const { revision } = await write(api.service, command, 'done', options);
       return { revision };
     },
   }),
@@ -90,8 +90,8 @@ export const LEASE_ROUTES: readonly Route[] = [
     summary: 'Gives a lease its whole time again.',
     inPath: PATH_PARAMS,
     answer: Lease,
-    async handle({ door, options, path: { lease } }) {
-      const { ttlMs } = await door.service.leases.keepAlive(lease, options);
+    async handle({ api, options, path: { lease } }) {
+      const { ttlMs } = await api.service.leases.keepAlive(lease, options);
       if (ttlMs === 0) throw leaseNotFound(lease);
       return { lease: textOf(lease), ttlMs };
     },

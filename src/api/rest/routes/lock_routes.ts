@@ -59,7 +59,7 @@ async function acquire(
   call.answer.onAborted(() => cancellation.clientGone());
   call.answer.onGoingAway(() => cancellation.closing());
   const contender = contenderOf(call, cancellation.signal);
-  const waitLimit = new WaitDeadline(call.door.ports, wait, undefined);
+  const waitLimit = new WaitDeadline(call.api.ports, wait, undefined);
   try {
     const store = withWaitDeadline(contender.store, waitLimit.signal);
     const entry = await contender.acquire(name, lease ?? 0n, value, { ttlMs: ttl, store });
@@ -70,10 +70,10 @@ async function acquire(
 }
 
 function contenderOf(
-  { door, options }: Request,
+  { api, options }: Request,
   signal: AbortSignal = new AbortController().signal,
 ): Contender {
-  return new Contender(door.service, door.ports, options, { signal, timeoutMs: undefined });
+  return new Contender(api.service, api.ports, options, { signal, timeoutMs: undefined });
 }
 
 /**

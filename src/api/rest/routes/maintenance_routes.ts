@@ -37,7 +37,7 @@ export const STATUS_ROUTE: Route = jsonRoute({
   summary: 'Shows what the node knows of itself and of its cluster.',
   isOpen: true,
   answer: Status,
-  handle: ({ door, options }) => door.service.status(options),
+  handle: ({ api, options }) => api.service.status(options),
 });
 
 export const COMPACT_ROUTE: Route = jsonRoute({
@@ -50,9 +50,9 @@ export const COMPACT_ROUTE: Route = jsonRoute({
     physical: flag.describe('Answers only when the node has flushed what there was.'),
   },
   answer: WriteResponse,
-  async handle({ door, options, query }) {
+  async handle({ api, options, query }) {
     const { revision, physical = false } = query;
-    return { revision: await door.service.compact({ revision, physical }, options) };
+    return { revision: await api.service.compact({ revision, physical }, options) };
   },
 });
 
@@ -73,7 +73,7 @@ export const SNAPSHOT_ROUTE: Route = route({
  * - Reading stops when the client disconnects.
  * - A failed download is aborted, so it is shorter than its content-length.
  */
-async function sendSnapshot({ door, answer, options }: Omit<RoutedRequest, 'path'>): Promise<void> {
+async function sendSnapshot({ api, answer, options }: Omit<RoutedRequest, 'path'>): Promise<void> {
   const turnstile = new BackpressureGate();
   let aborted = false;
   answer.onAborted(() => {
@@ -81,7 +81,7 @@ async function sendSnapshot({ door, answer, options }: Omit<RoutedRequest, 'path
     turnstile.open();
   });
   answer.onDrain(() => turnstile.open());
-  const snapshot = await door.service.snapshot(options);
+  const snapshot = await api.service.snapshot(options);
   const { sizeBytes, chunks } = snapshot.withTrailer();
   const body = answer.begin(200, BYTES_TYPE, {
     'content-length': String(sizeBytes),
@@ -90,7 +90,7 @@ async function sendSnapshot({ door, answer, options }: Omit<RoutedRequest, 'path
   });
   try {
     for await (const chunk of chunks) {
-      await turnstile.until(() => aborted || body.hasRoom);
+      await turnstile.until(() => aborted || body.hasSpace);
       // Leaving the loop closes the snapshot's file.
       if (aborted) return;
       body.chunk(chunk);

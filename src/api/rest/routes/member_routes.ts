@@ -43,7 +43,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     summary: 'Lists the members of the cluster.',
     isOpen: true,
     answer: Members,
-    handle: ({ door, options }) => door.service.members(options),
+    handle: ({ api, options }) => api.service.members(options),
   }),
   jsonRoute({
     operationId: 'addMember',
@@ -52,7 +52,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     summary: 'Adds a member that has no vote yet.',
     body: component('NewMember', z.strictObject({ peerAddress, clientAddress })),
     answer: component('AddedMember', z.object({ id: count, clusterId, members: z.array(Member) })),
-    handle: ({ door, options, body }) => door.service.memberAdd(body, options),
+    handle: ({ api, options, body }) => api.service.memberAdd(body, options),
   }),
   jsonRoute({
     operationId: 'promoteMember',
@@ -61,7 +61,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     summary: 'Gives a member a vote, once it has caught up.',
     inPath: PATH_PARAMS,
     answer: Members,
-    handle: ({ door, options, path }) => door.service.memberPromote(path.id, options),
+    handle: ({ api, options, path }) => api.service.memberPromote(path.id, options),
   }),
   jsonRoute({
     operationId: 'updateMember',
@@ -74,7 +74,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
       z.strictObject({ peerAddress: peerAddress.optional(), clientAddress: clientAddress.optional() }),
     ),
     answer: Members,
-    handle: ({ door, options, path, body }) => door.service.memberUpdate(path.id, body, options),
+    handle: ({ api, options, path, body }) => api.service.memberUpdate(path.id, body, options),
   }),
   jsonRoute({
     operationId: 'removeMember',
@@ -83,7 +83,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     summary: 'Removes a member.',
     inPath: PATH_PARAMS,
     answer: Members,
-    handle: ({ door, options, path }) => door.service.memberRemove(path.id, options),
+    handle: ({ api, options, path }) => api.service.memberRemove(path.id, options),
   }),
   jsonRoute({
     operationId: 'moveLeader',
@@ -92,8 +92,8 @@ export const MEMBER_ROUTES: readonly Route[] = [
     summary: 'Hands leadership over.',
     query: { to: wholeNumber.optional().describe('A member; missing: the leader chooses.') },
     answer: component('Leader', z.object({ leader })),
-    handle: async ({ door, options, query }) => ({
-      leader: await door.service.moveLeader(query.to ?? 0, options),
+    handle: async ({ api, options, query }) => ({
+      leader: await api.service.moveLeader(query.to ?? 0, options),
     }),
   }),
 ];

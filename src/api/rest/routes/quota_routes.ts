@@ -33,8 +33,8 @@ export const QUOTA_ROUTES: readonly Route[] = [
     path: PATH,
     summary: 'Lists quotas with what they hold; a limit of 0 is none.',
     answer: component('Quotas', z.object({ revision, quotas: z.array(Quota) })),
-    async handle({ door, options }) {
-      const { revision, quotas } = await door.service.quotas.list(options);
+    async handle({ api, options }) {
+      const { revision, quotas } = await api.service.quotas.list(options);
       const items = quotas.map(({ prefix: stored, ...quota }) => {
         const { key: prefix, keyEncoding: prefixEncoding } = keyJson(userKey(stored));
         return { prefix, prefixEncoding, ...quota };
@@ -49,10 +49,10 @@ export const QUOTA_ROUTES: readonly Route[] = [
     summary: 'Sets the limits of a prefix; those that are missing are none.',
     query: { ...PREFIX, maxBytes: limit, maxKeys: limit, maxRequestsPerSecond: limit },
     answer: WriteResponse,
-    async handle({ door, options, query }) {
+    async handle({ api, options, query }) {
       const { maxBytes = 0, maxKeys = 0, maxRequestsPerSecond = 0 } = query;
       const limits = { maxBytes, maxKeys, maxRequestsPerSecond };
-      return { revision: await door.service.quotas.set(prefixOf(query), limits, options) };
+      return { revision: await api.service.quotas.set(prefixOf(query), limits, options) };
     },
   }),
   jsonRoute({
@@ -62,8 +62,8 @@ export const QUOTA_ROUTES: readonly Route[] = [
     summary: 'Removes the limits of a prefix.',
     query: PREFIX,
     answer: WriteResponse,
-    async handle({ door, options, query }) {
-      return { revision: await door.service.quotas.remove(prefixOf(query), options) };
+    async handle({ api, options, query }) {
+      return { revision: await api.service.quotas.remove(prefixOf(query), options) };
     },
   }),
 ];

@@ -14,8 +14,8 @@ export const SESSION_ROUTES: readonly Route[] = [
     path: SESSIONS,
     summary: 'Opens a session for writes that may be repeated.',
     answer: component('Session', z.object({ session: count })),
-    async handle({ door, options }) {
-      const { session } = await write(door.service, { type: 'openSession' }, 'session', options);
+    async handle({ api, options }) {
+      const { session } = await write(api.service, { type: 'openSession' }, 'session', options);
       return { session };
     },
   }),
@@ -26,8 +26,8 @@ export const SESSION_ROUTES: readonly Route[] = [
     summary: 'Closes a session; its answers are forgotten.',
     inPath: { session: wholeNumber },
     answer: WriteResponse,
-    async handle({ door, options, path: { session } }) {
-      const { revision } = await write(door.service, { type: 'closeSession', session }, 'done', options);
+    async handle({ api, options, path: { session } }) {
+      const { revision } = await write(api.service, { type: 'closeSession', session }, 'done', options);
       return { revision };
     },
   }),

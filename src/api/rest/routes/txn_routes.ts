@@ -207,7 +207,7 @@ export const TXN_ROUTES: readonly Route[] = [
     isKeyed: true,
     body: Txn,
     answer: TxnResponseSchema,
-    handle: (call) => submitTxn(call, txnBody(call.body, BYTES, call.door.limits)),
+    handle: (call) => submitTxn(call, txnBody(call.body, BYTES, call.api.limits)),
   }),
   jsonRoute({
     operationId: 'batch',
@@ -218,7 +218,7 @@ export const TXN_ROUTES: readonly Route[] = [
     body: Batch,
     answer: TxnResponseSchema,
     handle: (call) => {
-      const { limits } = call.door;
+      const { limits } = call.api;
       const success = batchOperations(BATCH_FIELDS.check(call.body, limits.strict).operations, BYTES, limits);
       return submitTxn(call, { compares: [], success, failure: [] });
     },
@@ -226,11 +226,11 @@ export const TXN_ROUTES: readonly Route[] = [
 ];
 
 async function submitTxn(
-  { door, options, id }: Pick<RoutedRequest, 'door' | 'options' | 'id'>,
+  { api, options, id }: Pick<RoutedRequest, 'api' | 'options' | 'id'>,
   body: TxnBody,
 ) {
   const command = { type: 'txn', id, ...body } as const;
-  const { revision, succeeded, results } = await write(door.service, command, 'txn', options);
+  const { revision, succeeded, results } = await write(api.service, command, 'txn', options);
   return { revision, succeeded, results: results.map(resultJson) };
 }
 

@@ -56,7 +56,7 @@ export function watchRequestOf(query: ParsedParams<typeof WATCH_QUERY>): WatchRe
 }
 
 async function sendChanges({
-  door,
+  api,
   answer,
   options,
   query,
@@ -82,15 +82,15 @@ async function sendChanges({
   });
   answer.onDrain(() => handle?.resume());
   if (headers['last-event-id'] !== undefined)
-    await assertRevisionExists(door.service, request.start, fromRevision - 1, options);
-  handle = await door.service.watch(
+    await assertRevisionExists(api.service, request.start, fromRevision - 1, options);
+  handle = await api.service.watch(
     { ...request, fromRevision },
     {
       deliver: (batch) => {
         if (closed) return false;
         stream ??= beginEventStream(answer, batch.events[0]?.record.modRevision ?? batch.revision + 1);
         stream.chunk(formatEvents(batch));
-        return stream.hasRoom;
+        return stream.hasSpace;
       },
       end: (error) => {
         if (closed) return;

@@ -15,7 +15,7 @@ import type { MaybePromise } from '../../../foundation/record.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
 import type { Limits } from '../../../foundation/settings/config.ts';
 import type { WriteId } from '../../../kv/model/command.ts';
-import type { DoorName } from '../../../service/caller.ts';
+import type { ApiName } from '../../../service/caller.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import { writeIdOf } from '../../../service/write_key.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
@@ -45,14 +45,14 @@ export interface RouteDependencies {
   readonly ports: Ports;
   readonly counters: Counters;
   /** The door name that calls are attributed to. Default: rest. */
-  readonly name?: DoorName | undefined;
+  readonly name?: ApiName | undefined;
   /** The longest body that the door can send, if it has a limit. */
   readonly maxBodyBytes?: (() => number) | undefined;
 }
 
 /** A routed request whose parameters are not yet validated. */
 export interface RoutedRequest {
-  readonly door: RouteDependencies;
+  readonly api: RouteDependencies;
   /** Raw path parameters by placeholder name. */
   readonly path: ReadonlyMap<string, string>;
   readonly request: HttpRequest;
@@ -137,13 +137,13 @@ export function route<
     run: (incoming) => {
       const { path, request, answer, options, id } = incoming;
       const inQuery = (name: string): string | undefined => request.query.get(name) ?? undefined;
-      let { door } = incoming;
+      let { api } = incoming;
       if (parseParams(COMMON_QUERY, inQuery).strict)
-        door = { ...door, limits: { ...door.limits, strict: true } };
-      unread.check(request, door.limits.strict);
+        api = { ...api, limits: { ...api.limits, strict: true } };
+      unread.check(request, api.limits.strict);
       const inputs = {
         // List the fields explicitly, because an object spread is several times slower.
-        door,
+        api,
         request,
         answer,
         options,
@@ -155,10 +155,10 @@ export function route<
         body: undefined as Body,
       };
       if (body !== undefined && request.body.length > SMALL_REQUEST_BYTES)
-        return largeJsonBody(request.body, body, door, answer).then((parsed) =>
+        return largeJsonBody(request.body, body, api, answer).then((parsed) =>
           handle({ ...inputs, body: parsed }),
         );
-      if (body !== undefined) inputs.body = jsonBody(request.body, body, door.limits);
+      if (body !== undefined) inputs.body = jsonBody(request.body, body, api.limits);
       return handle(inputs);
     },
   };

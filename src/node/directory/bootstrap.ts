@@ -16,7 +16,7 @@ export function singleNodeIdentity(
     clusterId: clusterIdFrom(random.bytes(8)),
     nodeId: 1,
     tree,
-    configuration: foundingConfiguration([member]),
+    configuration: bootstrapConfiguration([member]),
     promote: false,
   };
 }
@@ -38,7 +38,7 @@ export function initialMemberIdentity(
     clusterId: clusterIdFrom(seed),
     nodeId,
     tree,
-    configuration: foundingConfiguration(sorted),
+    configuration: bootstrapConfiguration(sorted),
     promote: false,
   };
 }
@@ -60,7 +60,7 @@ export function restoredIdentity(
     clusterId: clusterIdFrom(seed),
     nodeId,
     tree,
-    configuration: foundingConfiguration(sorted),
+    configuration: bootstrapConfiguration(sorted),
     promote: false,
   };
 }
@@ -74,12 +74,12 @@ export function recoveredIdentity(random: Random, member: Member, lastId: number
     clusterId: clusterIdFrom(random.bytes(8)),
     nodeId: member.id,
     tree: 'tables',
-    configuration: { ...foundingConfiguration([member]), lastId },
+    configuration: { ...bootstrapConfiguration([member]), lastId },
     promote: false,
   };
 }
 
-function foundingConfiguration(members: readonly Member[]): Configuration {
+function bootstrapConfiguration(members: readonly Member[]): Configuration {
   return {
     voters: members.map((member) => member.id),
     votersOutgoing: [],

@@ -8,21 +8,21 @@ import type {
 } from '../../../src/client/types/store_types.ts';
 import { type ErrorCode, KvError } from '../../../src/foundation/errors.ts';
 import {
-  type Door,
-  type DoorCompare,
-  type DoorEntry,
-  DoorError,
-  type DoorEvent,
-  type DoorOperation,
-  type DoorResponse,
-  type DoorResult,
-  type DoorWatch,
-} from './door.ts';
+  type ApiClient,
+  type ApiCompare,
+  type ApiEntry,
+  ConformanceError,
+  type ApiEvent,
+  type ApiOperation,
+  type ApiResponse,
+  type ApiResult,
+  type ApiWatch,
+} from './api_client.ts';
 
 const decoder = new TextDecoder();
 const text = (bytes: Uint8Array | undefined): string => (bytes === undefined ? '' : decoder.decode(bytes));
 
-export class StoreDoor implements Door {
+export class StoreApiClient implements ApiClient {
   readonly name: string;
   readonly #store: Store;
 
@@ -35,12 +35,12 @@ export class StoreDoor implements Door {
     return code;
   }
 
-  run(operation: DoorOperation): Promise<DoorResponse> {
-    return withDoorErrors(this.#run(operation));
+  run(operation: ApiOperation): Promise<ApiResponse> {
+    return withApiErrors(this.#run(operation));
   }
 
   /** Uses the dedicated store method if one exists, otherwise a single-operation transaction. */
-  async #run(operation: DoorOperation): Promise<DoorResponse> {
+  async #run(operation: ApiOperation): Promise<ApiResponse> {
     const store = this.#store;
     switch (operation.type) {
       case 'put': {
@@ -71,44 +71,44 @@ export class StoreDoor implements Door {
   }
 
   async compact(revision: number): Promise<void> {
-    await withDoorErrors(this.#store.upkeep.compact(revision));
+    await withApiErrors(this.#store.upkeep.compact(revision));
   }
 
-  readonly quotas: NonNullable<Door['quotas']> = {
+  readonly quotas: NonNullable<ApiClient['quotas']> = {
     set: async (prefix, settings) =>
-      void (await withDoorErrors(this.#store.upkeep.setQuota(prefix, settings))),
-    remove: async (prefix) => void (await withDoorErrors(this.#store.upkeep.removeQuota(prefix))),
+      void (await withApiErrors(this.#store.upkeep.setQuota(prefix, settings))),
+    remove: async (prefix) => void (await withApiErrors(this.#store.upkeep.removeQuota(prefix))),
     list: async () => {
-      const quotas = await withDoorErrors(this.#store.upkeep.quotas());
+      const quotas = await withApiErrors(this.#store.upkeep.quotas());
       return quotas.map((quota) => ({ ...quota, prefix: text(quota.prefix) }));
     },
   };
 
   async grant(id: bigint, ttlMs: number): Promise<number> {
-    return (await withDoorErrors(this.#store.leases.grant({ id, ttlMs }))).ttlMs;
+    return (await withApiErrors(this.#store.leases.grant({ id, ttlMs }))).ttlMs;
   }
 
   revoke(id: bigint): Promise<void> {
-    return withDoorErrors(this.#store.leases.revoke(id));
+    return withApiErrors(this.#store.leases.revoke(id));
   }
 
   async lease(id: bigint): Promise<{ ttlMs: number; keys: string[] } | undefined> {
-    const times = await withDoorErrors(this.#store.leases.timeToLive(id, { keys: true }));
+    const times = await withApiErrors(this.#store.leases.timeToLive(id, { keys: true }));
     return times && { ttlMs: times.ttlMs, keys: times.keys.map(text) };
   }
 
   leases(): Promise<readonly bigint[]> {
-    return withDoorErrors(this.#store.leases.list());
+    return withApiErrors(this.#store.leases.list());
   }
 
   async keepAlive(id: bigint): Promise<void> {
-    const kept = await withDoorErrors(this.#store.leases.keepAlive(id));
+    const kept = await withApiErrors(this.#store.leases.keepAlive(id));
     kept.close();
   }
 
-  watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly DoorEvent[]> {
-    const take = async (): Promise<DoorEvent[]> => {
-      const taken: DoorEvent[] = [];
+  watch({ keys, fromRevision, prevKv, events }: ApiWatch): Promise<readonly ApiEvent[]> {
+    const take = async (): Promise<ApiEvent[]> => {
+      const taken: ApiEvent[] = [];
       for await (const event of this.#store.watch({ ...keys, fromRevision, prevKv })) {
         const { type, key, value, createRevision, revision, version, previous } = event;
         const entry = { key: text(key), value: text(value), createRevision, modRevision: revision, version };
@@ -117,7 +117,7 @@ export class StoreDoor implements Door {
       }
       return taken;
     };
-    return withDoorErrors(take());
+    return withApiErrors(take());
   }
 
   async close(): Promise<void> {
@@ -125,16 +125,16 @@ export class StoreDoor implements Door {
   }
 }
 
-async function withDoorErrors<T>(promise: Promise<T>): Promise<T> {
+async function withApiErrors<T>(promise: Promise<T>): Promise<T> {
   try {
     return await promise;
   } catch (error) {
-    if (error instanceof KvError) throw new DoorError(error.code, error.message);
+    if (error instanceof KvError) throw new ConformanceError(error.code, error.message);
     throw error;
   }
 }
 
-function requestOf({ compare, then, else: otherwise }: DoorOperation & { readonly type: 'txn' }) {
+function requestOf({ compare, then, else: otherwise }: ApiOperation & { readonly type: 'txn' }) {
   return {
     compare: compare.map(compareOf),
     then: then.map(operationOf),
@@ -142,11 +142,11 @@ function requestOf({ compare, then, else: otherwise }: DoorOperation & { readonl
   };
 }
 
-function compareOf({ key, end, prefix, ...what }: DoorCompare): TxnCompare {
+function compareOf({ key, end, prefix, ...what }: ApiCompare): TxnCompare {
   return prefix === undefined ? { key: key ?? '', end, ...what } : { prefix, ...what };
 }
 
-function operationOf(operation: DoorOperation): TxnOperation {
+function operationOf(operation: ApiOperation): TxnOperation {
   switch (operation.type) {
     case 'put': {
       const { type, key, value, ...more } = operation;
@@ -166,7 +166,7 @@ function operationOf(operation: DoorOperation): TxnOperation {
   }
 }
 
-function resultOf(result: TxnOperationResult): DoorResult {
+function resultOf(result: TxnOperationResult): ApiResult {
   switch (result.type) {
     case 'put':
       return { type: 'put', previous: result.previous && entryOf(result.previous) };
@@ -181,7 +181,7 @@ function resultOf(result: TxnOperationResult): DoorResult {
   }
 }
 
-function entryOf(entry: KeyEntry<Uint8Array | undefined>): DoorEntry {
+function entryOf(entry: KeyEntry<Uint8Array | undefined>): ApiEntry {
   const { key, value, createRevision, modRevision, version, lease } = entry;
   return { key: text(key), value: text(value), createRevision, modRevision, version, lease: lease ?? 0n };
 }

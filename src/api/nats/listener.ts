@@ -20,11 +20,11 @@ import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { Service } from '../../service/service.ts';
 import type { ClientTraffic } from '../client_traffic.ts';
 import type { ResponseBudget } from '../response_budget.ts';
-import { startTcpDoor, type TcpDoorOptions } from '../tcp/door.ts';
+import { startTcpListener, type TcpListenerOptions } from '../tcp/listener.ts';
 import type { Endpoint } from './call.ts';
 import { Calls } from './calls.ts';
 
-interface NatsDoorOptions extends Omit<TcpDoorOptions, 'listen'> {
+interface NatsListenerOptions extends Omit<TcpListenerOptions, 'listen'> {
   readonly answers: ResponseBudget;
   readonly bus: Bus;
   readonly traffic?: ClientTraffic | undefined;
@@ -32,16 +32,16 @@ interface NatsDoorOptions extends Omit<TcpDoorOptions, 'listen'> {
   readonly cluster: string;
 }
 
-interface NatsDoor {
+interface NatsListener {
   close(): Promise<void>;
 }
 
-export async function startNatsDoor(options: NatsDoorOptions): Promise<NatsDoor> {
+export async function startNatsListener(options: NatsListenerOptions): Promise<NatsListener> {
   const { bus, cluster, service, ports } = options;
   const subjects = subjectsOf(cluster);
   const streams = new ClientStreams(bus, subjects, service.summary().nodeId, ports);
   const listen = options.traffic?.wrapListen('nats', streams.listen) ?? streams.listen;
-  const protocol = await startTcpDoor({ ...options, door: 'nats', listen });
+  const protocol = await startTcpListener({ ...options, door: 'nats', listen });
   const calls = new Calls({ ...options, subjects });
   const { endpoints } = calls;
   const discovery = new Discovery({ bus, cluster, service, clock: ports.clock, endpoints });

@@ -1,16 +1,16 @@
 /** Opens a server's doors: the shared client port, the dedicated etcd port, and the NATS subjects. */
 import { ClientTraffic } from '../../api/client_traffic.ts';
 import { ConnectionCounts, type RejectionLog } from '../../api/connection_limits.ts';
-import { EtcdDoor } from '../../api/grpc/door.ts';
+import { EtcdApi } from '../../api/grpc/etcd_api.ts';
 import type { HttpHandler } from '../../api/http/exchange.ts';
 import { http1Server } from '../../api/http/http1.ts';
-import { startNatsDoor } from '../../api/nats/door.ts';
+import { startNatsListener } from '../../api/nats/listener.ts';
 import type { NodeLifecycle } from '../../api/probes/node_lifecycle.ts';
 import { RequestBudget } from '../../api/request_budget.ts';
 import { ResponseBudget } from '../../api/response_budget.ts';
-import { restDoor } from '../../api/rest/rest_door.ts';
+import { restApi } from '../../api/rest/rest_api.ts';
 import { sharePort } from '../../api/shared_port.ts';
-import { startTcpDoor } from '../../api/tcp/door.ts';
+import { startTcpListener } from '../../api/tcp/listener.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
@@ -21,7 +21,7 @@ import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_ways.ts';
 import type { ClientTls } from './security/client_tls.ts';
 
-export interface DoorOptions {
+export interface ApiOptions {
   readonly logger: Logger;
   /** Refuses unknown names in HTTP and JSON requests instead of warning of them. */
   readonly strict?: boolean | undefined;
@@ -32,7 +32,7 @@ export interface DoorOptions {
   readonly etcdListenIfFree?: string | undefined;
 }
 
-export interface DoorParts {
+export interface ListenerParts {
   readonly service: Service;
   /** The registry served at `/metrics`. The doors add their own families to it. */
   readonly metrics: MetricsRegistry;
@@ -42,7 +42,7 @@ export interface DoorParts {
   readonly traces: boolean;
 }
 
-export interface Doors {
+export interface Listeners {
   readonly etcdAddress: string | undefined;
   /** Serves the HTTP endpoints for requests that arrive on another listener, such as the probe port. */
   readonly pages: HttpHandler;
@@ -50,11 +50,11 @@ export interface Doors {
 }
 
 /** @throws KvError UNAVAILABLE if an address is in use; no door is left open */
-export async function openDoors(
-  options: DoorOptions,
+export async function openListeners(
+  options: ApiOptions,
   { config, addresses, bus, ports }: NetworkOptions,
-  { service, metrics, tls, lifecycle, traces }: DoorParts,
-): Promise<Doors> {
+  { service, metrics, tls, lifecycle, traces }: ListenerParts,
+): Promise<Listeners> {
   const limits = { ...config.limits, strict: options.strict };
   const { maxConnections, maxConnectionsPerAddress } = config.server;
   const counts = new ConnectionCounts(maxConnectionsPerAddress);
@@ -68,7 +68,7 @@ export async function openDoors(
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
   // The writes that wait for the log, and beside them one request of the greatest size: JSON may double it.
   const requests = new RequestBudget(config.node.maxPendingBytes + 2 * config.server.maxFrameBytes);
-  const etcd = new EtcdDoor({
+  const etcd = new EtcdApi({
     service,
     config: config.server,
     limits,
@@ -84,7 +84,7 @@ export async function openDoors(
     metrics: () => prometheusText(metrics.collect()),
     http1: http1Server,
     moreHttp: (others) =>
-      restDoor({
+      restApi({
         service,
         limits,
         ports,
@@ -121,10 +121,10 @@ export async function openDoors(
       addresses: new ConnectionCounts(maxConnectionsPerAddress),
       bounds,
     });
-    const tcp = await startTcpDoor({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
+    const tcp = await startTcpListener({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
     doors.push(tcp);
     if (bus !== undefined)
-      doors.push(await startNatsDoor({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
+      doors.push(await startNatsListener({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
     const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);
     tls.onChange(() => {
       etcd.recheckCertificates();
@@ -138,9 +138,9 @@ export async function openDoors(
 }
 
 async function listenForEtcd(
-  etcd: EtcdDoor,
+  etcd: EtcdApi,
   wanted: string | undefined,
-  { etcdListenIfFree, logger }: DoorOptions,
+  { etcdListenIfFree, logger }: ApiOptions,
 ): Promise<string | undefined> {
   if (wanted !== undefined && wanted !== 'none') return etcd.listen(wanted);
   if (wanted === 'none' || etcdListenIfFree === undefined) return undefined;

@@ -3,7 +3,7 @@
  * connections are admitted and checked.
  */
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
-import type { DoorConfig, Limits } from '../foundation/settings/config.ts';
+import type { ListenerConfig, Limits } from '../foundation/settings/config.ts';
 import type { ByteStream, Listen } from '../foundation/streams/byte_stream.ts';
 import type { Service } from '../service/service.ts';
 import { ConnectionCounts, type LogRejection, RejectionLog } from './connection_limits.ts';
@@ -14,15 +14,15 @@ const HANDSHAKE_TIMEOUT_MS = 5_000;
 const CLOSE_TIMEOUT_MS = 5_000;
 const MAX_SWEEP_MS = 1_000;
 
-export interface DoorOptions {
+export interface ApiOptions {
   readonly service: Service;
-  readonly config: DoorConfig;
+  readonly config: ListenerConfig;
   readonly limits: Limits;
   readonly ports: Ports;
   /** Default: listen on TCP. */
   readonly listen?: Listen | undefined;
   readonly log?: LogRejection | undefined;
-  /** Doors share these four limits. Default: separate ones for this door. */
+  /** Listeners share these four limits. Default: separate ones for this door. */
   readonly addresses?: ConnectionCounts | undefined;
   readonly bounds?: RejectionLog | undefined;
   readonly answers?: ResponseBudget | undefined;
@@ -33,16 +33,16 @@ export interface DoorOptions {
   readonly closeTimeoutMs?: number | undefined;
 }
 
-export class DoorLimits {
+export class ApiLimits {
   readonly bounds: RejectionLog;
   readonly answers: ResponseBudget;
   readonly requests: RequestBudget;
   readonly handshakeTimeoutMs: number;
   readonly closeTimeoutMs: number;
-  readonly #options: DoorOptions;
+  readonly #options: ApiOptions;
   readonly #addresses: ConnectionCounts;
 
-  constructor(options: DoorOptions, maxRequestBytes: number) {
+  constructor(options: ApiOptions, maxRequestBytes: number) {
     const { config, ports, log } = options;
     this.#options = options;
     this.#addresses = options.addresses ?? new ConnectionCounts(config.maxConnectionsPerAddress);

@@ -30,7 +30,7 @@ for (const durability of ['fsync', 'os'] satisfies Durability[]) {
       await log.append(i === 1 ? HARD_STATE : undefined, [entry(i, 1, 9000)], true);
     }
     assert.ok(log.hasSpace(MIB), 'as far as the log knows');
-    disk.takeRoom(5000);
+    disk.takeSpace(5000);
     let done = 0;
     const count = (): void => {
       done++;
@@ -44,7 +44,7 @@ for (const durability of ['fsync', 'os'] satisfies Durability[]) {
     assert.is(log.diskFull, true);
     assert.is(log.entries(1, 25, 10 * MIB).length, 24, 'all can be read');
     assert.equal(failures, []);
-    disk.giveRoom();
+    disk.freeSpace();
     await ports.advance(2000);
     assert.is(done, 4);
     assert.is(log.hasSpace(9000), true);
@@ -61,12 +61,12 @@ test('an entry that was refused at once for want of room never turns up again', 
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ...LARGE_SEGMENTS, durability: 'os', ports });
   for (let i = 1; i <= 20; i++) assert.ok(log.tryAppendSync(entry(i, 1, 9000)));
-  disk.takeRoom(5000);
+  disk.takeSpace(5000);
   // The payload is all zeros, so a partial write followed by preallocated zeros would read as a complete
   // entry.
   const refused = { ...entry(21, 1), data: new Uint8Array(9000) };
   assert.is(log.tryAppendSync(refused), false);
-  disk.giveRoom();
+  disk.freeSpace();
   await ports.advance(2000);
   await settle();
   disk.crash('none', () => 0);
@@ -81,13 +81,13 @@ test('small unsynced appends extend the file in steps, and wait if the disk has 
   for (let i = 1; i <= 500; i++) await log.append(undefined, [entry(i, 1, 1000)], true);
   const [name] = await disk.list(LOG_PATH);
   assert.is((await disk.readFile(`${LOG_PATH}/${name}`)).length, 4 * 128 * 1024);
-  disk.takeRoom(5000);
+  disk.takeSpace(5000);
   while (log.tryAppendSync(entry(log.lastIndex() + 1, 1, 1000)));
   assert.is(log.lastIndex(), 504, 'what fits into the last step');
   const waiting = log.append(undefined, [entry(505, 1, 1000)], true);
   assert.instance(waiting, Promise);
   await ports.advance(2000);
-  disk.giveRoom();
+  disk.freeSpace();
   await ports.advance(2000);
   await waiting;
   await log.close();
@@ -103,7 +103,7 @@ test('a disk that copies on write and has no room even for what was taken ahead 
   const failures: KvError[] = [];
   log.onFailure = (error) => failures.push(error);
   await log.append(HARD_STATE, entries(1, 3, 1), true);
-  disk.takeRoom();
+  disk.takeSpace();
   let done = false;
   void Promise.resolve(log.append({ term: 2, vote: 0, commit: 0 }, entries(4, 6, 2), true)).then(() => {
     done = true;
@@ -111,7 +111,7 @@ test('a disk that copies on write and has no room even for what was taken ahead 
   await ports.advance(5000);
   assert.is(done, false);
   assert.is(log.hasSpace(10), false);
-  disk.giveRoom();
+  disk.freeSpace();
   await ports.advance(1000);
   assert.is(done, true);
   assert.ok(log.hasSpace(10));
@@ -156,7 +156,7 @@ for (const copyOnWrite of [false, true]) {
       const failures: KvError[] = [];
       log.onFailure = (error) => failures.push(error);
       const before = disk.operations;
-      if (at > 0) disk.takeRoomAt(at, at % 100);
+      if (at > 0) disk.takeSpaceAt(at, at % 100);
       let over = false;
       const working = runWorkload(log).finally(() => {
         over = true;
@@ -164,11 +164,11 @@ for (const copyOnWrite of [false, true]) {
       for (let rounds = 0; !over; rounds++) {
         assert.ok(rounds < 500, `operation ${at}: the log is stuck`);
         await ports.advance(500);
-        if (rounds % 4 === 3) disk.giveRoom();
+        if (rounds % 4 === 3) disk.freeSpace();
       }
       await working;
       const operations = disk.operations - before;
-      disk.giveRoom();
+      disk.freeSpace();
       await ports.advance(2000);
       const written = contents(log);
       await log.close();

@@ -1,5 +1,5 @@
 /**
- * The adapter interface of the conformance suite. Each `Door` implementation maps one door to common request
+ * The adapter interface of the conformance suite. Each `ApiClient` implementation maps one door to common request
  * and response types.
  *
  * The types follow the public store API, limited to the features that all doors support. Keys and values are
@@ -16,7 +16,7 @@ interface CompareKeys {
   readonly end?: string;
   readonly prefix?: string;
 }
-export type DoorCompare = CompareKeys &
+export type ApiCompare = CompareKeys &
   (
     | { readonly value: string; readonly is?: Relation }
     | { readonly version: number; readonly is?: Relation }
@@ -24,7 +24,7 @@ export type DoorCompare = CompareKeys &
     | { readonly createRevision: number; readonly is?: Relation }
     | { readonly lease: bigint; readonly is?: Relation }
   );
-export interface DoorPut {
+export interface ApiPut {
   readonly type: 'put';
   readonly key: string;
   /** If omitted, the put keeps the current value. */
@@ -33,12 +33,12 @@ export interface DoorPut {
   readonly ignoreLease?: boolean;
   readonly prevKv?: boolean;
 }
-export interface DoorDelete {
+export interface ApiDelete {
   readonly type: 'delete';
   readonly keys: KeySelection;
   readonly prevKv?: boolean;
 }
-export interface DoorRange {
+export interface ApiRange {
   readonly type: 'range';
   readonly keys: KeySelection;
   readonly view?: RangeView;
@@ -46,15 +46,15 @@ export interface DoorRange {
   /** Applies only outside transactions. */
   readonly level?: 'linearizable' | 'sequential';
 }
-export interface DoorTxn {
+export interface ApiTxn {
   readonly type: 'txn';
-  readonly compare: readonly DoorCompare[];
-  readonly then: readonly DoorOperation[];
-  readonly else: readonly DoorOperation[];
+  readonly compare: readonly ApiCompare[];
+  readonly then: readonly ApiOperation[];
+  readonly else: readonly ApiOperation[];
 }
-export type DoorOperation = DoorPut | DoorDelete | DoorRange | DoorTxn;
+export type ApiOperation = ApiPut | ApiDelete | ApiRange | ApiTxn;
 
-export interface DoorEntry {
+export interface ApiEntry {
   readonly key: string;
   readonly value: string;
   readonly createRevision: number;
@@ -62,28 +62,28 @@ export interface DoorEntry {
   readonly version: number;
   readonly lease: bigint;
 }
-export type DoorResult =
-  | { readonly type: 'put'; readonly previous: DoorEntry | undefined }
-  | { readonly type: 'delete'; readonly deleted: number; readonly previous: readonly DoorEntry[] }
+export type ApiResult =
+  | { readonly type: 'put'; readonly previous: ApiEntry | undefined }
+  | { readonly type: 'delete'; readonly deleted: number; readonly previous: readonly ApiEntry[] }
   | {
       readonly type: 'range';
-      readonly entries: readonly DoorEntry[];
+      readonly entries: readonly ApiEntry[];
       readonly more: boolean;
       readonly count: number;
     }
-  | { readonly type: 'txn'; readonly succeeded: boolean; readonly results: readonly DoorResult[] };
-export interface DoorResponse {
+  | { readonly type: 'txn'; readonly succeeded: boolean; readonly results: readonly ApiResult[] };
+export interface ApiResponse {
   /** The store's revision. */
   readonly revision: number;
-  readonly result: DoorResult;
+  readonly result: ApiResult;
 }
-export interface DoorEvent {
+export interface ApiEvent {
   readonly type: 'put' | 'delete';
   /** For a delete, the value is empty and the revisions and version describe the deletion. */
-  readonly entry: Omit<DoorEntry, 'lease'>;
-  readonly previous: DoorEntry | undefined;
+  readonly entry: Omit<ApiEntry, 'lease'>;
+  readonly previous: ApiEntry | undefined;
 }
-export interface DoorWatch {
+export interface ApiWatch {
   readonly keys: KeySelection;
   readonly fromRevision: number;
   readonly prevKv: boolean;
@@ -91,12 +91,12 @@ export interface DoorWatch {
   readonly events: number;
 }
 
-/** Every method throws a `DoorError` if the store rejects the request. */
-export interface Door {
+/** Every method throws a `ConformanceError` if the store rejects the request. */
+export interface ApiClient {
   readonly name: string;
   /** Returns the error code that this door reports for `code`. Some doors map several codes to one. */
   reportedCode(code: ErrorCode): ErrorCode;
-  run(operation: DoorOperation): Promise<DoorResponse>;
+  run(operation: ApiOperation): Promise<ApiResponse>;
   compact(revision: number): Promise<void>;
   /** Present if the door can manage quotas. Every door enforces them. */
   readonly quotas?: {
@@ -113,11 +113,11 @@ export interface Door {
   /** Renews a lease once. */
   keepAlive(id: bigint): Promise<void>;
   /** Returns the first `request.events` events. */
-  watch(request: DoorWatch): Promise<readonly DoorEvent[]>;
+  watch(request: ApiWatch): Promise<readonly ApiEvent[]>;
   close(): Promise<void>;
 }
 
-export class DoorError extends Error {
+export class ConformanceError extends Error {
   readonly code: ErrorCode;
 
   constructor(code: ErrorCode, message: string) {

@@ -14,25 +14,25 @@ import { KvError } from '../../foundation/errors.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import type { ByteStream, StreamListener } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp } from '../../foundation/streams/net_streams.ts';
-import type { DoorName } from '../../service/caller.ts';
+import type { ApiName } from '../../service/caller.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { encodeError } from '../../wire/error_codec.ts';
-import { DoorLimits, type DoorOptions } from '../doors.ts';
+import { ApiLimits, type ApiOptions } from '../listeners.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
-import { type ConnectionContext, DoorConnection } from './connection.ts';
+import { type ConnectionContext, ListenerConnection } from './connection.ts';
 
 /** Time that a rejected client has to read the error. */
 const REFUSED_TIMEOUT_MS = 1_000;
 
-export interface TcpDoorOptions extends DoorOptions {
+export interface TcpListenerOptions extends ApiOptions {
   /** The door name that calls are attributed to. Default: kvorum. */
-  readonly door?: DoorName | undefined;
+  readonly door?: ApiName | undefined;
   /** Advertises that clients may send a trace context with their requests. */
   readonly traces?: boolean | undefined;
 }
 
-export interface TcpDoor {
+export interface TcpListener {
   /** The bound HOST:PORT, with the actual port if port 0 was requested. */
   readonly address: string;
   connections(): number;
@@ -45,30 +45,30 @@ export interface TcpDoor {
  * Listens on `config.clientListen` and serves clients until closed.
  * @throws KvError UNAVAILABLE when it cannot listen there.
  */
-export async function startTcpDoor(options: TcpDoorOptions): Promise<TcpDoor> {
-  const door = new Door(options);
+export async function startTcpListener(options: TcpListenerOptions): Promise<TcpListener> {
+  const door = new ApiClient(options);
   await door.listen();
   return door;
 }
 
-class Door implements TcpDoor {
+class ApiClient implements TcpListener {
   address = '';
-  private readonly options: TcpDoorOptions;
+  private readonly options: TcpListenerOptions;
   private readonly context: ConnectionContext;
-  private readonly limits: DoorLimits;
+  private readonly limits: ApiLimits;
   private listener: StreamListener | undefined;
-  private readonly open = new Set<DoorConnection>();
+  private readonly open = new Set<ListenerConnection>();
   private readonly refused = new Set<ByteStream>();
-  private readonly reconnectQueue = new ReconnectQueue<DoorConnection>((one) =>
+  private readonly reconnectQueue = new ReconnectQueue<ListenerConnection>((one) =>
     one.goAway(CERTIFICATES_CHANGED),
   );
   private sweeper: TimerHandle | undefined;
   private closing: Promise<void> | undefined;
   private onEmpty: (() => void) | undefined;
 
-  constructor(options: TcpDoorOptions) {
+  constructor(options: TcpListenerOptions) {
     this.options = options;
-    this.limits = new DoorLimits(options, options.config.maxFrameBytes);
+    this.limits = new ApiLimits(options, options.config.maxFrameBytes);
     this.context = {
       service: options.service,
       config: options.config,
@@ -129,7 +129,7 @@ class Door implements TcpDoor {
       return;
     }
     const refusal = this.limits.admit(socket, this.open.size);
-    if (refusal === undefined) this.open.add(new DoorConnection(socket, this.context));
+    if (refusal === undefined) this.open.add(new ListenerConnection(socket, this.context));
     else this.refuse(socket, refusal);
   }
 
@@ -154,7 +154,7 @@ class Door implements TcpDoor {
     socket.end();
   }
 
-  private closed(connection: DoorConnection, reason: string): void {
+  private closed(connection: ListenerConnection, reason: string): void {
     if (!this.open.delete(connection)) return;
     this.options.log?.('client connection closed', { reason });
     if (this.open.size === 0) this.onEmpty?.();

@@ -41,20 +41,20 @@ import { type ErrorCode, KvError } from '../../../src/foundation/errors.ts';
 import { prefixEnd } from '../../../src/kv/model/keyspace.ts';
 import { bytes, text } from '../../bytes.ts';
 import {
-  type Door,
-  type DoorCompare,
-  type DoorDelete,
-  type DoorEntry,
-  DoorError,
-  type DoorEvent,
-  type DoorOperation,
-  type DoorPut,
-  type DoorRange,
-  type DoorResponse,
-  type DoorResult,
-  type DoorTxn,
-  type DoorWatch,
-} from './door.ts';
+  type ApiClient,
+  type ApiCompare,
+  type ApiDelete,
+  type ApiEntry,
+  ConformanceError,
+  type ApiEvent,
+  type ApiOperation,
+  type ApiPut,
+  type ApiRange,
+  type ApiResponse,
+  type ApiResult,
+  type ApiTxn,
+  type ApiWatch,
+} from './api_client.ts';
 import { type EtcdMethod, EtcdStatusError, type EtcdTransport } from './etcd_transport.ts';
 
 const NO_BYTES = new Uint8Array(0);
@@ -94,7 +94,7 @@ const CODES: readonly ErrorCode[] = [
 const SORT_TARGETS = ['key', 'version', 'createRevision', 'modRevision', 'value'];
 const RELATIONS = ['=', '>', '<', '!='];
 
-export class EtcdDoorClient implements Door {
+export class EtcdApiClient implements ApiClient {
   readonly name: string;
   readonly #transport: EtcdTransport;
 
@@ -108,7 +108,7 @@ export class EtcdDoorClient implements Door {
     return findErrorCode(status, message) ?? code;
   }
 
-  async run(operation: DoorOperation): Promise<DoorResponse> {
+  async run(operation: ApiOperation): Promise<ApiResponse> {
     switch (operation.type) {
       case 'put': {
         const { header, prev_kv } = await this.#unaryCall(PUT, toPutRequest(operation));
@@ -157,19 +157,19 @@ export class EtcdDoorClient implements Door {
 
   async keepAlive(id: bigint): Promise<void> {
     const { TTL } = await this.#unaryCall(KEEP_ALIVE, LeaseKeepAliveRequest.create({ ID: id }));
-    if (TTL === 0) throw new DoorError('LEASE_NOT_FOUND', 'the keep-alive found no lease');
+    if (TTL === 0) throw new ConformanceError('LEASE_NOT_FOUND', 'the keep-alive found no lease');
   }
 
-  async watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly DoorEvent[]> {
+  async watch({ keys, fromRevision, prevKv, events }: ApiWatch): Promise<readonly ApiEvent[]> {
     const create_request = WatchCreateRequest.create({
       ...bounds(keys),
       start_revision: fromRevision,
       prev_kv: prevKv,
     });
-    const taken: DoorEvent[] = [];
+    const taken: ApiEvent[] = [];
     for await (const response of this.#streamCall(WATCH, WatchRequest.create({ create_request }))) {
-      if (response.compact_revision > 0) throw new DoorError('COMPACTED', 'the watch was cancelled');
-      if (response.canceled) throw new DoorError('INTERNAL', response.cancel_reason);
+      if (response.compact_revision > 0) throw new ConformanceError('COMPACTED', 'the watch was cancelled');
+      if (response.canceled) throw new ConformanceError('INTERNAL', response.cancel_reason);
       for (const { type, kv, prev_kv } of response.events) {
         if (kv === undefined) throw new Error('an event without a key');
         const { lease: _lease, ...entry } = entryOf(kv);
@@ -198,7 +198,7 @@ export class EtcdDoorClient implements Door {
     } catch (error) {
       const code = error instanceof EtcdStatusError ? codeOf(error) : undefined;
       if (code === undefined || !(error instanceof Error)) throw error;
-      throw new DoorError(code, error.message);
+      throw new ConformanceError(code, error.message);
     }
   }
 }
@@ -233,7 +233,7 @@ function bounds(keys: KeySelection): { key: Uint8Array; range_end: Uint8Array } 
   return { key: bytes(String(start)), range_end: bytes(String(end)) };
 }
 
-function toPutRequest({ key, value, lease, ignoreLease, prevKv }: DoorPut): PutRequest {
+function toPutRequest({ key, value, lease, ignoreLease, prevKv }: ApiPut): PutRequest {
   return PutRequest.create({
     key: bytes(key),
     value: bytes(value ?? ''),
@@ -244,11 +244,11 @@ function toPutRequest({ key, value, lease, ignoreLease, prevKv }: DoorPut): PutR
   });
 }
 
-function toDeleteRequest({ keys, prevKv }: DoorDelete): DeleteRangeRequest {
+function toDeleteRequest({ keys, prevKv }: ApiDelete): DeleteRangeRequest {
   return DeleteRangeRequest.create({ ...bounds(keys), prev_kv: prevKv ?? false });
 }
 
-function toRangeRequest({ keys, view = {}, revision, level }: DoorRange): RangeRequest {
+function toRangeRequest({ keys, view = {}, revision, level }: ApiRange): RangeRequest {
   const sort = view.sortTarget !== undefined || view.sortOrder !== undefined;
   return RangeRequest.create({
     ...bounds(keys),
@@ -266,7 +266,7 @@ function toRangeRequest({ keys, view = {}, revision, level }: DoorRange): RangeR
   });
 }
 
-function toTxnRequest({ compare, then, else: otherwise }: DoorTxn): TxnRequest {
+function toTxnRequest({ compare, then, else: otherwise }: ApiTxn): TxnRequest {
   return {
     compare: compare.map(compareOf),
     success: then.map(operationOf),
@@ -274,7 +274,7 @@ function toTxnRequest({ compare, then, else: otherwise }: DoorTxn): TxnRequest {
   };
 }
 
-function operationOf(operation: DoorOperation): RequestOp {
+function operationOf(operation: ApiOperation): RequestOp {
   switch (operation.type) {
     case 'put':
       return RequestOpMessage.create({ request_put: toPutRequest(operation) });
@@ -287,7 +287,7 @@ function operationOf(operation: DoorOperation): RequestOp {
   }
 }
 
-function compareOf(compare: DoorCompare): Compare {
+function compareOf(compare: ApiCompare): Compare {
   const { key, end, prefix, is = '=' } = compare;
   const keys = end === undefined ? { key, prefix } : { start: key, end };
   const message = { ...bounds(keys), result: RELATIONS.indexOf(is) };
@@ -301,28 +301,28 @@ function compareOf(compare: DoorCompare): Compare {
   return CompareMessage.create({ ...message, target: 4, lease: compare.lease });
 }
 
-function toResponse(header: ResponseHeader | undefined, result: DoorResult): DoorResponse {
+function toResponse(header: ResponseHeader | undefined, result: ApiResult): ApiResponse {
   if (header === undefined) throw new Error('an answer without a header');
   return { revision: header.revision, result };
 }
 
-function toPutResult(previous: KeyValue | undefined): DoorResult {
+function toPutResult(previous: KeyValue | undefined): ApiResult {
   return { type: 'put', previous: previous && entryOf(previous) };
 }
 
-function toDeleteResult({ deleted, prev_kvs }: DeleteRangeResponse): DoorResult {
+function toDeleteResult({ deleted, prev_kvs }: DeleteRangeResponse): ApiResult {
   return { type: 'delete', deleted, previous: prev_kvs.map(entryOf) };
 }
 
-function toRangeResult({ kvs, more, count }: RangeResponse): DoorResult {
+function toRangeResult({ kvs, more, count }: RangeResponse): ApiResult {
   return { type: 'range', entries: kvs.map(entryOf), more, count };
 }
 
-function toTxnResult({ succeeded, responses }: TxnResponse): DoorResult {
+function toTxnResult({ succeeded, responses }: TxnResponse): ApiResult {
   return { type: 'txn', succeeded, results: responses.map(toResult) };
 }
 
-function toResult(response: ResponseOp): DoorResult {
+function toResult(response: ResponseOp): ApiResult {
   const { response_put, response_range, response_delete_range, response_txn } = response;
   if (response_put !== undefined) return toPutResult(response_put.prev_kv);
   if (response_range !== undefined) return toRangeResult(response_range);
@@ -331,7 +331,7 @@ function toResult(response: ResponseOp): DoorResult {
   throw new Error('an empty response');
 }
 
-function entryOf(kv: KeyValue): DoorEntry {
+function entryOf(kv: KeyValue): ApiEntry {
   return {
     key: text(kv.key),
     value: text(kv.value),

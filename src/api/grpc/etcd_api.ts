@@ -15,7 +15,7 @@ import type { ByteStream, StreamListener } from '../../foundation/streams/byte_s
 import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
 import { callerOf } from '../../service/caller.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
-import { DoorLimits, type DoorOptions } from '../doors.ts';
+import { ApiLimits, type ApiOptions } from '../listeners.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
 import { beginExchange } from '../http/http2.ts';
 import { withOriginGuard } from '../http/web_guard.ts';
@@ -43,7 +43,7 @@ const OPERATION_OVERHEAD_BYTES = 32;
 const STREAMS_PER_REQUEST = 16;
 const HTTP2_PREFIX = Buffer.from('PRI ', 'latin1');
 
-export interface EtcdDoorOptions extends DoorOptions {
+export interface EtcdApiOptions extends ApiOptions {
   /** Creates the HTTP/1.1 server. Without it, the door serves only HTTP/2. */
   readonly http1?: ((options: Http1Options) => Http1) | undefined;
   /** Middleware that adds HTTP routes beyond etcd's. It passes unmatched requests to `others`. */
@@ -56,11 +56,11 @@ export interface EtcdDoorOptions extends DoorOptions {
   readonly strict?: boolean | undefined;
 }
 
-export class EtcdDoor {
+export class EtcdApi {
   /** Call and byte counters for metrics. */
   readonly counts: GrpcCounts;
-  readonly #options: EtcdDoorOptions;
-  readonly #limits: DoorLimits;
+  readonly #options: EtcdApiOptions;
+  readonly #limits: ApiLimits;
   readonly #http2Limits: Http2Limits;
   readonly #maxMessageBytes: number;
   readonly #ids: RequestIds;
@@ -77,7 +77,7 @@ export class EtcdDoor {
   #closing: Promise<void> | undefined;
   #onEmpty: (() => void) | undefined;
 
-  constructor(options: EtcdDoorOptions) {
+  constructor(options: EtcdApiOptions) {
     const { service, config, limits, ports } = options;
     this.#options = options;
     const methods = etcdMethods({ service, limits }, ports);
@@ -85,7 +85,7 @@ export class EtcdDoor {
     this.#ids = new RequestIds(ports.random);
     this.#maxMessageBytes =
       limits.maxCommandBytes + MESSAGE_OVERHEAD_BYTES + limits.maxTxnOperations * OPERATION_OVERHEAD_BYTES;
-    this.#limits = new DoorLimits(options, this.#maxMessageBytes);
+    this.#limits = new ApiLimits(options, this.#maxMessageBytes);
     this.#http2Limits = {
       maxStreams: STREAMS_PER_REQUEST * config.maxRequestsPerConnection,
       maxQueuedBytes: config.maxQueuedBytesPerConnection,

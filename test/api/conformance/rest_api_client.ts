@@ -6,20 +6,20 @@ import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/foundation/errors.ts';
 import { leaseText } from '../../../src/wire/commands/lease_codec.ts';
 import {
-  type Door,
-  type DoorCompare,
-  type DoorDelete,
-  type DoorEntry,
-  DoorError,
-  type DoorEvent,
-  type DoorOperation,
-  type DoorPut,
-  type DoorRange,
-  type DoorResponse,
-  type DoorResult,
-  type DoorTxn,
-  type DoorWatch,
-} from './door.ts';
+  type ApiClient,
+  type ApiCompare,
+  type ApiDelete,
+  type ApiEntry,
+  ConformanceError,
+  type ApiEvent,
+  type ApiOperation,
+  type ApiPut,
+  type ApiRange,
+  type ApiResponse,
+  type ApiResult,
+  type ApiTxn,
+  type ApiWatch,
+} from './api_client.ts';
 import type { Fetch } from './nats_fetch.ts';
 
 interface Entry {
@@ -48,7 +48,7 @@ type Query = Readonly<Record<string, string | number | boolean | undefined>>;
 
 const JSON_HEADERS = { accept: 'application/json' };
 
-export class RestDoorClient implements Door {
+export class RestApiClient implements ApiClient {
   readonly name: string;
   readonly #address: string;
   readonly #fetch: Fetch;
@@ -64,7 +64,7 @@ export class RestDoorClient implements Door {
     return code;
   }
 
-  async run(operation: DoorOperation): Promise<DoorResponse> {
+  async run(operation: ApiOperation): Promise<ApiResponse> {
     switch (operation.type) {
       case 'put': {
         const { key, value, lease, prevKv, ignoreLease } = operation;
@@ -103,11 +103,11 @@ export class RestDoorClient implements Door {
     await this.#json('POST', 'compact', { revision });
   }
 
-  readonly quotas: NonNullable<Door['quotas']> = {
+  readonly quotas: NonNullable<ApiClient['quotas']> = {
     set: async (prefix, settings) => void (await this.#json('PUT', 'quotas', { prefix, ...settings })),
     remove: async (prefix) => void (await this.#json('DELETE', 'quotas', { prefix })),
     list: async () => {
-      type Listed = Awaited<ReturnType<NonNullable<Door['quotas']>['list']>>;
+      type Listed = Awaited<ReturnType<NonNullable<ApiClient['quotas']>['list']>>;
       return (await this.#json<{ quotas: Listed }>('GET', 'quotas')).quotas;
     },
   };
@@ -136,13 +136,13 @@ export class RestDoorClient implements Door {
     await this.#json('POST', `leases/${leaseText(id)}/keep-alive`);
   }
 
-  async watch({ keys, fromRevision, prevKv, events }: DoorWatch): Promise<readonly DoorEvent[]> {
+  async watch({ keys, fromRevision, prevKv, events }: ApiWatch): Promise<readonly ApiEvent[]> {
     const response = await this.#request('GET', 'watch', {
       ...keysToQuery(keys),
       from: fromRevision,
       previous: prevKv,
     });
-    const taken: DoorEvent[] = [];
+    const taken: ApiEvent[] = [];
     let text = '';
     for await (const part of response.body!.pipeThrough(new TextDecoderStream())) {
       text += part;
@@ -157,7 +157,7 @@ export class RestDoorClient implements Door {
 
   async close(): Promise<void> {}
 
-  async #get(key: string, query: Query): Promise<DoorResponse> {
+  async #get(key: string, query: Query): Promise<ApiResponse> {
     const response = await this.#request('GET', 'kv', { key, ...query });
     const body = await response.json();
     const entries = response.status === 404 ? [] : [entryOf(body as Entry)];
@@ -168,8 +168,8 @@ export class RestDoorClient implements Door {
   }
 
   /** Reads all pages of a range. */
-  async #list(keys: KeySelection, query: Query): Promise<DoorResponse> {
-    const entries: DoorEntry[] = [];
+  async #list(keys: KeySelection, query: Query): Promise<ApiResponse> {
+    const entries: ApiEntry[] = [];
     for (let cursor: string | undefined; ; ) {
       const page = await this.#json<{ revision: number; entries: Entry[]; cursor?: string }>('GET', 'kv', {
         ...keysToQuery(keys),
@@ -193,11 +193,11 @@ export class RestDoorClient implements Door {
   async #json<T>(method: string, path: string, query: Query = {}, body?: string): Promise<T> {
     const response = await this.#request(method, path, query, body);
     const answer = await response.json();
-    if (response.status === 404) throw toDoorError(answer);
+    if (response.status === 404) throw toApiError(answer);
     return answer as T;
   }
 
-  /** @throws DoorError for any error status except 404. */
+  /** @throws ConformanceError for any error status except 404. */
   async #request(method: string, path: string, query: Query = {}, body?: string): Promise<Response> {
     const search = new URLSearchParams();
     for (const [name, value] of Object.entries(query))
@@ -208,13 +208,13 @@ export class RestDoorClient implements Door {
       ...(body === undefined ? {} : { body }),
     });
     if (response.ok || response.status === 404) return response;
-    throw toDoorError(await response.json());
+    throw toApiError(await response.json());
   }
 }
 
-function toDoorError(problem: unknown): DoorError {
+function toApiError(problem: unknown): ConformanceError {
   const { code, detail } = problem as { code: ErrorCode; detail: string };
-  return new DoorError(code, detail);
+  return new ConformanceError(code, detail);
 }
 
 /** Reads return the revision in a header, writes in the body. */
@@ -230,7 +230,7 @@ function keysToQuery({ key, prefix, start, end }: KeySelection): Query {
   return { key: text(key), prefix: text(prefix), start: text(start), end: text(end) };
 }
 
-function eventsOf(message: string): DoorEvent[] {
+function eventsOf(message: string): ApiEvent[] {
   const data = /^data: (.*)$/m.exec(message)?.[1];
   if (data === undefined) return [];
   const { revision, events } = JSON.parse(data) as Changes;
@@ -243,16 +243,16 @@ function eventsOf(message: string): DoorEvent[] {
 
 const DELETED = { createRevision: 0, version: 0 };
 
-const txnOf = ({ compare, then, else: otherwise }: DoorTxn): object => ({
+const txnOf = ({ compare, then, else: otherwise }: ApiTxn): object => ({
   compare: compare.map(compareOf),
   then: then.map(operationOf),
   else: otherwise.map(operationOf),
 });
 
-const compareOf = (compare: DoorCompare): object =>
+const compareOf = (compare: ApiCompare): object =>
   'lease' in compare ? { ...compare, lease: leaseText(compare.lease) } : compare;
 
-function operationOf(operation: DoorOperation): object {
+function operationOf(operation: ApiOperation): object {
   switch (operation.type) {
     case 'put':
       return putOf(operation);
@@ -265,7 +265,7 @@ function operationOf(operation: DoorOperation): object {
   }
 }
 
-function putOf({ lease, value, ...put }: DoorPut): object {
+function putOf({ lease, value, ...put }: ApiPut): object {
   return {
     ...put,
     ...(value === undefined ? { ignoreValue: true } : { value }),
@@ -273,15 +273,15 @@ function putOf({ lease, value, ...put }: DoorPut): object {
   };
 }
 
-function deleteOf({ keys, prevKv }: DoorDelete): object {
+function deleteOf({ keys, prevKv }: ApiDelete): object {
   return { type: keys.key === undefined ? 'deleteRange' : 'delete', ...keys, prevKv };
 }
 
-function rangeOf({ keys, view, revision }: DoorRange): object {
+function rangeOf({ keys, view, revision }: ApiRange): object {
   return { type: 'range', ...keys, ...view, counted: true, revision };
 }
 
-function toResult(result: Result): DoorResult {
+function toResult(result: Result): ApiResult {
   switch (result.type) {
     case 'put':
       return { type: 'put', previous: result.previous && entryOf(result.previous) };
@@ -294,6 +294,6 @@ function toResult(result: Result): DoorResult {
   }
 }
 
-function entryOf({ lease, value = '', key, createRevision, modRevision, version }: Entry): DoorEntry {
+function entryOf({ lease, value = '', key, createRevision, modRevision, version }: Entry): ApiEntry {
   return { key, value, createRevision, modRevision, version, lease: leaseOf(lease) };
 }

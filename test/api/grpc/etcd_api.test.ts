@@ -8,7 +8,7 @@ import { connect as connectTcp } from 'node:net';
 import { gzipSync } from 'node:zlib';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
-import { EtcdDoor } from '../../../src/api/grpc/door.ts';
+import { EtcdApi } from '../../../src/api/grpc/etcd_api.ts';
 import {
   DeleteRangeRequest,
   PutRequest,
@@ -25,9 +25,9 @@ import { test } from '../../suite.ts';
 import { SAMPLE_ALARM } from '../fake_maintenance.ts';
 import { FakeService } from '../fake_service.ts';
 
-interface DoorFixture {
+interface ApiFixture {
   readonly service: FakeService;
-  readonly door: EtcdDoor;
+  readonly door: EtcdApi;
   readonly address: string;
   readonly problems: unknown[];
 }
@@ -48,13 +48,13 @@ function openSession(address: string): ClientHttp2Session {
   return session;
 }
 
-async function serve(config: object = {}): Promise<DoorFixture> {
+async function serve(config: object = {}): Promise<ApiFixture> {
   const service = new FakeService();
-  const { server: doorConfig, limits } = parseConfig(config);
+  const { server: listenerConfig, limits } = parseConfig(config);
   const problems: unknown[] = [];
-  const door = new EtcdDoor({
+  const door = new EtcdApi({
     service,
-    config: doorConfig,
+    config: listenerConfig,
     limits,
     ports: realPorts(),
     http1: http1Server,

@@ -1,7 +1,7 @@
 /** Tests the TCP door with a raw socket: responses, rejected input and resource limits. */
 
 import * as assert from 'uvu/assert';
-import { startTcpDoor } from '../../src/api/tcp/door.ts';
+import { startTcpListener } from '../../src/api/tcp/listener.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
@@ -13,12 +13,12 @@ import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
-import { frame, getFields, putFields, socketTurns, watchFields, withDoor } from './raw_client.ts';
+import { frame, getFields, putFields, socketTurns, watchFields, withListener } from './raw_client.ts';
 
 useVirtualTime({ paced: true });
 
 test('a put and a get are answered; a missing key reads as absent; the time-out is passed on', () =>
-  withDoor(async (door, service, dial) => {
+  withListener(async (door, service, dial) => {
     const client = dial();
     await client.hello();
     client.send(OPCODE.WRITE, 1, putFields('a', 'one'));
@@ -35,7 +35,7 @@ test('a put and a get are answered; a missing key reads as absent; the time-out 
   }));
 
 test('thousands of pipelined requests are all answered, in chunks cut anywhere', () =>
-  withDoor(async (_door, _service, dial) => {
+  withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello();
     const parts: Uint8Array[] = [];
@@ -61,7 +61,7 @@ test('thousands of pipelined requests are all answered, in chunks cut anywhere',
   }));
 
 test('a connection lets others run after a few long requests', () =>
-  withDoor(async (_door, service, dial) => {
+  withListener(async (_door, service, dial) => {
     let [inTurn, most] = [0, 0];
     service.before = () => {
       if (inTurn++ === 0) setImmediate(() => (inTurn = 0));
@@ -77,7 +77,7 @@ test('a connection lets others run after a few long requests', () =>
   }));
 
 test('requests past the bound wait in the socket and are begun when others end', () =>
-  withDoor(
+  withListener(
     async (_door, service, dial) => {
       let release: () => void = () => {};
       const gate = new Promise<void>((resolve) => {
@@ -101,7 +101,7 @@ test('requests past the bound wait in the socket and are begun when others end',
   ));
 
 test('an unknown opcode, a malformed payload and a foreign key space are errors of that request alone', () =>
-  withDoor(async (_door, _service, dial) => {
+  withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello();
     client.send(0x7e, 5);
@@ -126,7 +126,7 @@ test('an unknown opcode, a malformed payload and a foreign key space are errors 
   }));
 
 test('garbage, a wrong first frame, a second HELLO and an unknown version get an error and the connection is closed', () =>
-  withDoor(async (door, _service, dial) => {
+  withListener(async (door, _service, dial) => {
     const garbage = dial();
     garbage.socket.write('GET / HTTP/1.1\r\n\r\n');
     assert.is((await garbage.nextError()).code, 'FRAME_TOO_LARGE');
@@ -163,7 +163,7 @@ test('garbage, a wrong first frame, a second HELLO and an unknown version get an
   }));
 
 test('a frame above the limit is refused by its length alone', () =>
-  withDoor(async (_door, _service, dial) => {
+  withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello();
     const before = process.memoryUsage().arrayBuffers;
@@ -176,7 +176,7 @@ test('a frame above the limit is refused by its length alone', () =>
   }));
 
 test('an answer that is longer than the client takes becomes an error, and says that a write was applied', () =>
-  withDoor(async (_door, _service, dial) => {
+  withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello(1024);
     client.send(OPCODE.WRITE, 1, putFields('big', 'x'.repeat(5000)));
@@ -194,7 +194,7 @@ test('an answer that is longer than the client takes becomes an error, and says 
   }));
 
 test('errors of the service reach the client with code, flags and details; foreign errors are INTERNAL', () =>
-  withDoor(async (_door, service, dial) => {
+  withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello();
     service.before = () => {
@@ -217,7 +217,7 @@ test('errors of the service reach the client with code, flags and details; forei
   }));
 
 test('a client that does not read is not served beyond the bound, and its neighbour is', () =>
-  withDoor(
+  withListener(
     async (_door, service, dial) => {
       const slow = dial();
       await slow.hello();
@@ -241,7 +241,7 @@ test('a client that does not read is not served beyond the bound, and its neighb
   ));
 
 test('a client that asks for much at once and reads it is never held back for good', () =>
-  withDoor(
+  withListener(
     async (_door, _service, dial) => {
       const client = dial();
       await client.hello();
@@ -256,7 +256,7 @@ test('a client that asks for much at once and reads it is never held back for go
   ));
 
 test('a connection past the bound is told so and closed', () =>
-  withDoor(
+  withListener(
     async (door, _service, dial) => {
       const [first, second] = [dial(), dial()];
       await Promise.all([first.hello(), second.hello()]);
@@ -271,7 +271,7 @@ test('a connection past the bound is told so and closed', () =>
   ));
 
 test('a client that never says HELLO is closed; one that falls silent is pinged and then closed', () =>
-  withDoor(
+  withListener(
     async (door, _service, dial) => {
       const mute = dial();
       assert.is((await mute.nextError(0)).code, 'TIMEOUT');
@@ -296,7 +296,7 @@ test('a client that never says HELLO is closed; one that falls silent is pinged 
   ));
 
 test('close says goodbye, lets running requests finish, ends streams and takes no new ones', () =>
-  withDoor(async (door, service, dial) => {
+  withListener(async (door, service, dial) => {
     let release: () => void = () => {};
     const gate = new Promise<void>((resolve) => {
       release = resolve;
@@ -324,7 +324,7 @@ test('close says goodbye, lets running requests finish, ends streams and takes n
   }));
 
 test('close does not wait for ever', () =>
-  withDoor(
+  withListener(
     async (door, service, dial) => {
       service.before = () => new Promise<void>(() => {});
       const client = dial();
@@ -339,11 +339,11 @@ test('close does not wait for ever', () =>
   ));
 
 test('an address that is taken is refused with its name', async () => {
-  await withDoor(async (door) => {
+  await withListener(async (door) => {
     const config = parseConfig({ door: { clientListen: door.address } });
     const service = new FakeService();
     try {
-      await startTcpDoor({ service, config: config.server, limits: config.limits, ports: testPorts });
+      await startTcpListener({ service, config: config.server, limits: config.limits, ports: testPorts });
       assert.unreachable();
     } catch (error) {
       assert.instance(error, KvError);

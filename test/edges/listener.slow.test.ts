@@ -5,7 +5,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
+import { startTcpListener, type TcpListener } from '../../src/api/tcp/listener.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Operation } from '../../src/kv/model/command.ts';
@@ -38,7 +38,7 @@ import {
   putFields,
   RawClient,
   toStoredKey,
-  withDoor,
+  withListener,
 } from '../api/raw_client.ts';
 import { key, NO_ID, put, range, remove, Store, touch, txn, write } from '../kv/commands.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
@@ -242,7 +242,7 @@ function checkResponse(answer: Frame): void {
 }
 
 /** Sends HELLO and then `stream`. Waits until the door has processed all of it or closed the connection. */
-async function sendStream(door: TcpDoor, stream: Uint8Array): Promise<void> {
+async function sendStream(door: TcpListener, stream: Uint8Array): Promise<void> {
   const client = new RawClient(door.address);
   try {
     client.socket.write(HELLO);
@@ -256,7 +256,7 @@ async function sendStream(door: TcpDoor, stream: Uint8Array): Promise<void> {
   }
 }
 
-async function assertStillServes(door: TcpDoor): Promise<void> {
+async function assertStillServes(door: TcpListener): Promise<void> {
   const client = new RawClient(door.address);
   try {
     await client.hello();
@@ -286,11 +286,11 @@ const mutatedRequests = (requests: fc.Arbitrary<Request>) =>
     },
   );
 
-async function withRealNode(run: (door: TcpDoor, lab: ClusterLab) => Promise<void>): Promise<void> {
+async function withRealNode(run: (door: TcpListener, lab: ClusterLab) => Promise<void>): Promise<void> {
   const lab = await ClusterLab.start(1);
   const config = parseConfig({ door: { clientListen: '127.0.0.1:0' } });
   const { service } = await lab.leader().then(({ node }) => node);
-  const door = await startTcpDoor({
+  const door = await startTcpListener({
     service,
     config: config.server,
     limits: config.limits,
@@ -323,7 +323,7 @@ test('spoilt requests to a real node harm nobody else', async () => {
 });
 
 test('spoilt requests about members, and unknown opcodes, harm nobody else', async () => {
-  await withDoor(async (door) => {
+  await withListener(async (door) => {
     await fc.assert(
       fc.asyncProperty(mutatedRequests(adminRequest), async (requests) => {
         const frames = requests.map(([{ opcode, payload }, other, how, swapped], i) =>
@@ -340,7 +340,7 @@ test('spoilt requests about members, and unknown opcodes, harm nobody else', asy
 });
 
 test('spoilt streams: frames cut, spliced and with wrong lengths', async () => {
-  await withDoor(async (door) => {
+  await withListener(async (door) => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(adminRequest, { minLength: 1, maxLength: 6 }),
@@ -368,7 +368,7 @@ test('spoilt streams: frames cut, spliced and with wrong lengths', async () => {
 });
 
 test('a time-out of the wire is cut to the longest one allowed', async () => {
-  await withDoor(async (_door, service, dialed) => {
+  await withListener(async (_door, service, dialed) => {
     const client = dialed();
     await client.hello();
     const longest = Number.MAX_SAFE_INTEGER;
@@ -406,7 +406,7 @@ test('calls that wait for revisions far away are bounded', async () => {
 });
 
 test('a record that cannot be written ends its stream, and the connection goes on', async () => {
-  await withDoor(async (_door, service, dialed) => {
+  await withListener(async (_door, service, dialed) => {
     const client = dialed();
     await client.hello();
     client.send(OPCODE.WRITE, 1, (w) => void w.varint(0).raw(encodeCommand(write(put('a', '1')))));

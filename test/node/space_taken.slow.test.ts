@@ -60,8 +60,8 @@ for (const copyOnWrite of [false, true]) {
       try {
         const node = lab.node(1);
         const before = disk.operations;
-        if (at > 0) disk.takeRoomAt(at, (at % 7) * 10 * KIB);
-        const timer = testPorts.timers.every(60, () => disk.giveRoom());
+        if (at > 0) disk.takeSpaceAt(at, (at % 7) * 10 * KIB);
+        const timer = testPorts.timers.every(60, () => disk.freeSpace());
         try {
           for (let i = 0; i < 60; i++) await putWithRetry(node, `k${i % 20}`, `${i}`.padEnd(60 * KIB, '.'));
         } finally {
@@ -116,8 +116,8 @@ test('a follower whose disk is filled at any operation of an installation catche
       );
       disk.copyOnWrite = runs % 2 === 0;
       const node = await lab.startNode(id);
-      disk.takeRoomAt(1 + ((runs * 7) % 60), (runs % 5) * 30 * KIB);
-      const timer = testPorts.timers.every(100, () => disk.giveRoom());
+      disk.takeSpaceAt(1 + ((runs * 7) % 60), (runs % 5) * 30 * KIB);
+      const timer = testPorts.timers.every(100, () => disk.freeSpace());
       try {
         const { appliedIndex } = leader.node.service.status();
         await until(
@@ -128,7 +128,7 @@ test('a follower whose disk is filled at any operation of an installation catche
         assert.is(node.ended.is, false, `run ${runs}: ${String(node.ended.reason)}`);
       } finally {
         timer.cancel();
-        disk.makeRoom();
+        disk.makeSpace();
       }
     }
   } finally {

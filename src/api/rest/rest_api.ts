@@ -18,14 +18,14 @@ export interface RestOptions extends Omit<RouteDependencies, 'counters'> {
   readonly onError: (error: unknown, requestId: string | undefined) => void;
 }
 
-export function restDoor({ service, limits, ports, others, onError }: RestOptions): HttpHandler {
-  const door = { service, limits, ports, counters: new Counters(ports.clock) };
+export function restApi({ service, limits, ports, others, onError }: RestOptions): HttpHandler {
+  const api = { service, limits, ports, counters: new Counters(ports.clock) };
   return (request, response) => {
     if (!request.path.startsWith(PREFIX)) {
       others(request, response);
       return;
     }
-    respond(door, request, response).catch((error: unknown) => {
+    respond(api, request, response).catch((error: unknown) => {
       if (!(error instanceof HttpProblem || error instanceof KvError)) onError(error, response.requestId);
       sendProblem(response, error);
     });
@@ -33,7 +33,7 @@ export function restDoor({ service, limits, ports, others, onError }: RestOption
 }
 
 async function respond(
-  door: RouteDependencies,
+  api: RouteDependencies,
   request: IncomingRequest,
   response: HttpResponse,
 ): Promise<void> {
@@ -41,5 +41,5 @@ async function respond(
   const parse = hasBody(request)
     ? () => ({ path, request })
     : async () => ({ path, request: { ...request, body: await request.body } });
-  await runRoute(door, route, { head: request, isLarge: !hasBody(request), parse }, response);
+  await runRoute(api, route, { head: request, isLarge: !hasBody(request), parse }, response);
 }
