@@ -41,7 +41,6 @@ import { maxCommandItems } from './wire/bytes/request_size.ts';
 import type { MemberAddRequest } from './wire/messages/messages.ts';
 import { type AuditTrail, openAuditTrail } from './wiring/server/audit_trail.ts';
 import { SlowCalls, TraceCalls } from './wiring/server/call_observers.ts';
-import { openListeners } from './wiring/server/listeners.ts';
 import {
   checkFounders,
   type Founders,
@@ -50,6 +49,7 @@ import {
   withOwnId,
 } from './wiring/server/founders.ts';
 import { type JoinOptions, joinCluster } from './wiring/server/join.ts';
+import { openListeners } from './wiring/server/listeners.ts';
 import { serverMetrics } from './wiring/server/metrics/server_metrics.ts';
 import { PeerEventLogger } from './wiring/server/peer_event_logger.ts';
 import {

@@ -5,6 +5,7 @@
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { loadCount, loadRound, makeValues, type Round } from '../load.ts';
+import { warmPageCache } from '../page_cache.ts';
 import { removeDirectory } from '../processes.ts';
 import type { BenchOptions, BenchRun, Emit } from '../result.ts';
 import { measureLists } from './lists.ts';
@@ -36,11 +37,12 @@ async function measureEmbedded(emit: Emit, options: BenchOptions, valueBytes: nu
   const values = makeValues(randomBytes, valueBytes);
   const directory = join(options.directory, String(valueBytes));
   const peers: (readonly [peer: string, application: Application])[] = [];
-  const measure = (
+  const measure = async (
     name: string,
     count: number,
     round: (one: Application) => Promise<Round>,
   ): Promise<void> => {
+    await warmPageCache(directory);
     const turns = peers.map(([peer, application]) => [peer, () => round(application)] as const);
     return takeTurns(emit, count, `${name}, ${valueBytes} B`, `${keys} records`, turns);
   };

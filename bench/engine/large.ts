@@ -8,9 +8,10 @@
  * - Overwrite all keys twice in random order. The first pass brings compaction to a steady state and is not
  *   reported. Each pass has a time limit, the same for all peers.
  */
-import { open, readdir, rm } from 'node:fs/promises';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { VALUE_BYTES } from '../load.ts';
+import { warmPageCache } from '../page_cache.ts';
 import { BareEngine } from './bare_engine.ts';
 import { Dataset, KEY_BYTES, KeySet } from './data.ts';
 import type { EngineStore, OpenPeer } from './peer.ts';
@@ -32,27 +33,6 @@ const MIN_FLUSHED_SHARE = 0.5;
 const SPOT_CHECKS = 1_000;
 
 const READING_STEPS = ['get', 'scan', 'engine', 'overwrite'];
-
-/**
- * Reads all files once. The OS may have evicted them from the page cache while other stores were measured.
- */
-async function warmPageCache(directory: string): Promise<void> {
-  const chunk = Buffer.allocUnsafeSlow(1024 * 1024);
-  for (const entry of (await readdir(directory, { recursive: true, withFileTypes: true }).catch(
-    ignoreMissing,
-  )) ?? []) {
-    // Closing a lock file would release the store's lock on it.
-    if (!entry.isFile() || /lock/i.test(entry.name)) continue;
-    await using file = await open(join(entry.parentPath, entry.name)).catch(ignoreMissing);
-    while (file !== undefined && (await file.read(chunk)).bytesRead > 0);
-  }
-}
-
-/** Ignores ENOENT: a compaction can remove files at any time, and an in-memory store has no directory. */
-function ignoreMissing(error: NodeJS.ErrnoException): undefined {
-  if (error.code !== 'ENOENT') throw error;
-  return undefined;
-}
 
 export class LargeSection implements Section {
   readonly plan: readonly string[];

@@ -3,7 +3,7 @@
  * connections are admitted and checked.
  */
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
-import type { ListenerConfig, Limits } from '../foundation/settings/config.ts';
+import type { Limits, ListenerConfig } from '../foundation/settings/config.ts';
 import type { ByteStream, Listen } from '../foundation/streams/byte_stream.ts';
 import type { Service } from '../service/service.ts';
 import { ConnectionCounts, type LogRejection, RejectionLog } from './connection_limits.ts';

@@ -94,7 +94,10 @@ export async function readArchivedPast<T>(
       plan = planRestore(coverageOf(archive.objects, { ...archive, unusable }), { ...moment, generation });
     } catch (cause) {
       if (!(cause instanceof KvError)) throw cause;
-      throw new KvError('CORRUPT', [...skipped.values(), cause.message].join('; '), { cause, details: { reason: 'damagedObject' } });
+      throw new KvError('CORRUPT', [...skipped.values(), cause.message].join('; '), {
+        cause,
+        details: { reason: 'damagedObject' },
+      });
     }
   }
 }

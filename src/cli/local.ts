@@ -469,7 +469,12 @@ function mustBeFree(address: string): Promise<void> {
   return new Promise((resolve, reject) => {
     const probe = createServer();
     probe.once('error', (cause) => {
-      reject(new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, { cause, details: { reason: 'listenFailed' } }));
+      reject(
+        new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, {
+          cause,
+          details: { reason: 'listenFailed' },
+        }),
+      );
     });
     probe.listen(Number(address.slice(colon + 1)), address.slice(0, colon), () =>
       probe.close(() => resolve()),

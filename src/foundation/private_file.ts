@@ -70,7 +70,10 @@ function accessOf(path: string): FileAccess {
   try {
     return statSync(path);
   } catch (cause) {
-    throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { reason: 'unreadableFile', file: path } });
+    throw new KvError('CONFIG_INVALID', `${path} can't be read`, {
+      cause,
+      details: { reason: 'unreadableFile', file: path },
+    });
   }
 }
 
@@ -87,7 +90,10 @@ export function readSecretFile(path: string): string {
     text = readOnce.get(path) ?? decodeTextFile(readFileSync(path));
     if (/^\/dev\/(stdin$|fd\/)/.test(path) || statSync(path).isFIFO()) readOnce.set(path, text);
   } catch (cause) {
-    throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { reason: 'unreadableFile', file: path } });
+    throw new KvError('CONFIG_INVALID', `${path} can't be read`, {
+      cause,
+      details: { reason: 'unreadableFile', file: path },
+    });
   }
   const secret = text.replace(/\n$/, '');
   if (secret === '') throw new KvError('CONFIG_INVALID', `${path} is empty`, { details: { file: path } });

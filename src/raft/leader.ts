@@ -270,8 +270,7 @@ function withLearner(
   { peerAddress, clientAddress }: Omit<Member, 'id'>,
 ): Configuration | Rejection {
   const duplicate = old.members.find((member) => member.peerAddress === peerAddress);
-  if (duplicate !== undefined)
-    return addressInUse(peerAddress, duplicate.id);
+  if (duplicate !== undefined) return addressInUse(peerAddress, duplicate.id);
   const id = old.lastId + 1;
   return {
     ...old,
@@ -330,8 +329,7 @@ function withAddresses(old: Configuration, changed: Member): Configuration | Rej
   const duplicate = old.members.find(
     (member) => member.id !== changed.id && member.peerAddress === changed.peerAddress,
   );
-  if (duplicate !== undefined)
-    return addressInUse(changed.peerAddress, duplicate.id);
+  if (duplicate !== undefined) return addressInUse(changed.peerAddress, duplicate.id);
   return { ...old, members: old.members.map((member) => (member.id === changed.id ? changed : member)) };
 }
 

@@ -68,8 +68,19 @@ export class ProxyNetwork implements Network {
 
   async setUpNode(_slot: number, name: () => string): Promise<Addresses> {
     const host = this.#host;
-    const [client, peer, clientListener, peerListener] = (await this.#ports()) as [number, number, number, number];
-    await this.links.open({ name, target: `${host}:${client}`, host, port: clientListener, nameOf: clientName });
+    const [client, peer, clientListener, peerListener] = (await this.#ports()) as [
+      number,
+      number,
+      number,
+      number,
+    ];
+    await this.links.open({
+      name,
+      target: `${host}:${client}`,
+      host,
+      port: clientListener,
+      nameOf: clientName,
+    });
     this.#names.set(`${host}:${peer}`, name);
     const tlsDialer = (near: Socket): string | undefined =>
       this.#names.get(listenAddressOfDialer(near) ?? '')?.();

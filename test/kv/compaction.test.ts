@@ -18,7 +18,13 @@ const NOW_MS = 10_000_000;
 
 function target(rules: { revisions?: number; hours?: number }, shortOfSpace = false, pin = Infinity): number {
   const { revisions = 0, hours = 0 } = rules;
-  return compactTarget(store, { historyRevisions: revisions, historyHours: hours }, NOW_MS, shortOfSpace, pin);
+  return compactTarget(
+    store,
+    { historyRevisions: revisions, historyHours: hours },
+    NOW_MS,
+    shortOfSpace,
+    pin,
+  );
 }
 
 test('by revisions, when a tenth of what is kept can go', () => {

@@ -97,7 +97,9 @@ test('panels have their own ids, explain themselves, and lie beside each other',
 });
 
 test('dashboards and rules ask for metrics that docs/reference/metrics.md lists', () => {
-  const known = new Set([...textOf('docs/reference/metrics.md').matchAll(/^\| `(\w+)`/gm)].map((match) => match[1]!));
+  const known = new Set(
+    [...textOf('docs/reference/metrics.md').matchAll(/^\| `(\w+)`/gm)].map((match) => match[1]!),
+  );
   assert.ok(known.size > 100);
   const queries = [
     ...dashboards.flatMap(({ file }) => file.panels.flatMap(({ targets = [] }) => targets)),
@@ -111,9 +113,9 @@ test('dashboards and rules ask for metrics that docs/reference/metrics.md lists'
 });
 
 test('each alert tells what is wrong, and has a section that says what to do', () => {
-  const sections = [...textOf('docs/operations/alerts.md').matchAll(/^### (\w+)\n\n(\*\*Critical\.\*\*\n)?/gm)].map(
-    ([, name, critical]) => `${name} ${critical === undefined ? 'warning' : 'critical'}`,
-  );
+  const sections = [
+    ...textOf('docs/operations/alerts.md').matchAll(/^### (\w+)\n\n(\*\*Critical\.\*\*\n)?/gm),
+  ].map(([, name, critical]) => `${name} ${critical === undefined ? 'warning' : 'critical'}`);
   assert.equal(
     alerts.map(({ alert, labels }) => `${alert} ${labels.severity}`),
     sections,

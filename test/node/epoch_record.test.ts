@@ -4,8 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';
 import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
+import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { realPorts } from '../../src/real_ports.ts';

@@ -144,10 +144,7 @@ test('changes that make no sense are refused with a reason', () => {
     refused({ type: 'updateAddresses', member: memberOf(8) }),
     /^invalidChange: 8 is not a member/,
   );
-  assert.match(
-    refused({ type: 'updateAddresses', member: { ...memberOf(3), id: 2 } }),
-    /^addressInUse/,
-  );
+  assert.match(refused({ type: 'updateAddresses', member: { ...memberOf(3), id: 2 } }), /^addressInUse/);
   assert.match(
     reasonOf(establishedLeader(configurationOf([1])).raft.proposeConfiguration({ type: 'remove', id: 1 })),
     /^invalidChange/,

@@ -185,7 +185,10 @@ test('names of earlier releases are there, as gauges', async () => {
 });
 
 test('docs/reference/metrics.md has a row for each family, and no other', async () => {
-  const page = readFileSync(fileURLToPath(new URL('../../../docs/reference/metrics.md', import.meta.url)), 'utf8');
+  const page = readFileSync(
+    fileURLToPath(new URL('../../../docs/reference/metrics.md', import.meta.url)),
+    'utf8',
+  );
   const families = [...(await scrape()).families()].filter(([, { help }]) => !help.startsWith('Old name of'));
   const rows = new Map(
     [...page.matchAll(/^\| `(\w+)` *\| (gauge|counter|histogram) *\| ([^|]*?) *\| (.*?) *\|$/gm)].map(

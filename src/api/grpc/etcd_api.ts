@@ -15,12 +15,12 @@ import type { ByteStream, StreamListener } from '../../foundation/streams/byte_s
 import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
 import { callerOf } from '../../service/caller.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
-import { ApiLimits, type ApiOptions } from '../listeners.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
 import { beginExchange } from '../http/http2.ts';
 import { withOriginGuard } from '../http/web_guard.ts';
 import { Http2Connection, type Http2Limits } from '../http2/connection.ts';
 import { findHeader } from '../http2/request_head.ts';
+import { ApiLimits, type ApiOptions } from '../listeners.ts';
 import type { NodeLifecycle } from '../probes/node_lifecycle.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
 import { RequestIds } from '../request_contexts.ts';

@@ -12,7 +12,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Bus, BusMessage, BusSubscription } from '../../foundation/nats/bus.ts';
 import { isInbox, QUEUE_GROUP, type Subjects } from '../../foundation/nats/subjects.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import type { ListenerConfig, Limits } from '../../foundation/settings/config.ts';
+import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { JSON_TYPE } from '../rest/routing/route.ts';

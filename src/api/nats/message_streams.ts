@@ -21,7 +21,7 @@ import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/client/client_frames.ts';
-import type { BatchEncoder, ApiStream, StreamOutput } from '../tcp/streams.ts';
+import type { ApiStream, BatchEncoder, StreamOutput } from '../tcp/streams.ts';
 import {
   BINARY_FORMAT,
   END,

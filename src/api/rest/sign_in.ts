@@ -21,7 +21,7 @@ export const LOGIN_ROUTE: Route = jsonRoute({
   summary: 'Gives a token to the name and password of the request, or to a token that is still valid.',
   authenticates: true,
   answer: component('Login', z.object({ token: z.string() })),
-  async handle({ door: { service }, request, options }) {
+  async handle({ api: { service }, request, options }) {
     const { basic = '', token: earlier } = credentialsOf(request);
     if (basic === '' && earlier === undefined)
       throw new KvError(

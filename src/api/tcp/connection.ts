@@ -9,10 +9,10 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type { ListenerConfig, Limits } from '../../foundation/settings/config.ts';
+import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import { type Caller, callerOf, type ApiName } from '../../service/caller.ts';
+import { type ApiName, type Caller, callerOf } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, RequestContext, Service } from '../../service/service.ts';

@@ -156,7 +156,10 @@ export function readEncryptionKey(path: string): EncryptionKey {
   try {
     content = readFileSync(path);
   } catch (cause) {
-    throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { reason: 'unreadableFile', file: path } });
+    throw new KvError('CONFIG_INVALID', `${path} can't be read`, {
+      cause,
+      details: { reason: 'unreadableFile', file: path },
+    });
   }
   const bytes = keyBytes(content);
   if (bytes !== undefined) return encryptionKeyOf(bytes);

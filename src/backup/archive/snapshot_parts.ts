@@ -47,7 +47,10 @@ function parseJson(name: string, content: Uint8Array): unknown {
   try {
     return JSON.parse(Buffer.from(content).toString());
   } catch (cause) {
-    throw new KvError('CORRUPT', `${name}: its list of parts is malformed`, { cause, details: { reason: 'damagedObject' } });
+    throw new KvError('CORRUPT', `${name}: its list of parts is malformed`, {
+      cause,
+      details: { reason: 'damagedObject' },
+    });
   }
 }
 

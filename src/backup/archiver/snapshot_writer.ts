@@ -73,7 +73,10 @@ export async function writeSnapshot(
   const list: SnapshotParts = { ...snapshot, index, term, sizeBytes, parts };
   await checkSnapshot(snapshot, list, async ({ name }) => {
     const bytes = await target.get(name);
-    if (bytes === undefined) throw new KvError('CORRUPT', `${name} is gone right after it was written`, { details: { reason: 'damagedObject' } });
+    if (bytes === undefined)
+      throw new KvError('CORRUPT', `${name} is gone right after it was written`, {
+        details: { reason: 'damagedObject' },
+      });
     return openObject(name, KIND_PART, bytes, seal.key);
   });
   await confirm(snapshot, term);

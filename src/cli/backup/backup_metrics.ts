@@ -70,7 +70,12 @@ export async function serveBackupMetrics(
   });
   await new Promise<void>((resolve, reject) => {
     server.once('error', (cause) =>
-      reject(new KvError('UNAVAILABLE', `cannot listen on ${hostPort}: ${cause.message}`, { cause, details: { reason: 'listenFailed' } })),
+      reject(
+        new KvError('UNAVAILABLE', `cannot listen on ${hostPort}: ${cause.message}`, {
+          cause,
+          details: { reason: 'listenFailed' },
+        }),
+      ),
     );
     server.listen(Number(hostPort.slice(at + 1)), hostPort.slice(0, at).replace(/^\[|\]$/g, ''), resolve);
   });

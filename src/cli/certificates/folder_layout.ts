@@ -52,7 +52,8 @@ export function holdersIn(directory: string, kind: 'node' | 'client'): FilePair[
     throw new KvError(
       'CONFIG_INVALID',
       `--certs-dir ${directory} can't be read: ${messageOf(cause)}; \`${COMMAND_NAME} certs init\` makes such a folder`,
-      { cause, details: { reason: 'unreadableFile' } });
+      { cause, details: { reason: 'unreadableFile' } },
+    );
   }
 }
 

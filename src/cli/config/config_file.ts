@@ -39,7 +39,10 @@ export function readConfigFile(path: string): SettingsSource {
   try {
     text = decodeTextFile(readFileSync(path));
   } catch (cause) {
-    throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { reason: 'unreadableFile' } });
+    throw new KvError('CONFIG_INVALID', `${path} can't be read`, {
+      cause,
+      details: { reason: 'unreadableFile' },
+    });
   }
   const nulLine = text.split('\n').findIndex((line) => line.includes('\0')) + 1;
   if (nulLine > 0) throw configError(path, nulLine, `contains NUL characters: ${SAVE_AS_UTF8}`);

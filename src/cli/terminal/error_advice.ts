@@ -86,7 +86,11 @@ const RULES: readonly Rule[] = [
     reasons: ['unreadableFile'],
     advice: 'Check that the file exists, and that this user may read it.',
   },
-  { codes: ['CONFIG_INVALID'], command: /^(?!serve|config|local)/, when: ({ details }) => !('setting' in details) },
+  {
+    codes: ['CONFIG_INVALID'],
+    command: /^(?!serve|config|local)/,
+    when: ({ details }) => !('setting' in details),
+  },
   {
     reasons: ['unknownCertificateUser'],
     advice:

@@ -370,8 +370,7 @@ export class ClusterClient implements CallOwner {
     if (code === 'AUTH_FAILED' && this.credentials?.rejection !== undefined)
       return this.credentials.rejection;
     // The nodes are reachable and all reject the client with the same code.
-    if (code === 'AUTH_FAILED' || code === 'UNSUPPORTED')
-      return this.endpoints.errorOf(code);
+    if (code === 'AUTH_FAILED' || code === 'UNSUPPORTED') return this.endpoints.errorOf(code);
     const problem = code === 'CLUSTER_MISMATCH' ? 'cluster mismatch' : 'no node could be asked in time';
     return new KvError(code, `${problem} (${this.endpoints.explain()})`);
   }

@@ -174,7 +174,9 @@ export class Endpoints {
 
   /** Joins the errors of the endpoints that failed with `code` into one, with the first one's details. */
   errorOf(code: ErrorCode): KvError {
-    const failures = [...this.endpoints.values()].flatMap(({ lastError }) => (lastError?.code === code ? lastError : []));
+    const failures = [...this.endpoints.values()].flatMap(({ lastError }) =>
+      lastError?.code === code ? lastError : [],
+    );
     const message = [...new Set(failures.map((one) => one.message))].join('; ');
     return new KvError(code, message, { details: failures[0]?.details ?? {} });
   }

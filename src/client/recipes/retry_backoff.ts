@@ -46,7 +46,8 @@ export class WaitDeadline {
       return;
     }
     const timeoutController = new AbortController();
-    const reason = (): KvError => new KvError('TIMEOUT', `others had it for ${timeoutMs} ms`, { details: { reason: 'lockHeld' } });
+    const reason = (): KvError =>
+      new KvError('TIMEOUT', `others had it for ${timeoutMs} ms`, { details: { reason: 'lockHeld' } });
     this.#timer = timers.after(timeoutMs, () => timeoutController.abort(reason()));
     this.signal =
       signal === undefined ? timeoutController.signal : AbortSignal.any([signal, timeoutController.signal]);

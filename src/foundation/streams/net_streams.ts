@@ -25,7 +25,12 @@ export function listenTcp(address: string, events: ListenEvents): Promise<Stream
   const server = createServer(SOCKET_OPTIONS, (socket) => events.accept(socket));
   return new Promise((resolve, reject) => {
     server.once('error', (cause) => {
-      reject(new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, { cause, details: { reason: 'listenFailed' } }));
+      reject(
+        new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, {
+          cause,
+          details: { reason: 'listenFailed' },
+        }),
+      );
     });
     server.listen(port, host, () => {
       server.removeAllListeners('error');

@@ -117,7 +117,9 @@ export class NodeAuthService implements AuthService {
     if (!auth.enabled) return undefined;
     const user = auth.user(commonName);
     if (user === undefined)
-      throw new KvError('UNAUTHENTICATED', 'the client certificate names a user who does not exist', { details: { reason: 'unknownCertificateUser' } });
+      throw new KvError('UNAUTHENTICATED', 'the client certificate names a user who does not exist', {
+        details: { reason: 'unknownCertificateUser' },
+      });
     return { user: commonName, generation: user.generation, expiresAtMs: 0 };
   }
 

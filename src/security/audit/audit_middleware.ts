@@ -102,7 +102,9 @@ export class AuditMiddleware implements Middleware {
     this.#log.refused(auditNameOf(operation));
     throw new KvError(
       'UNAVAILABLE',
-      'the audit log of this node cannot be written, and audit.required rejects what cannot be recorded', { details: { reason: 'auditRequired' } });
+      'the audit log of this node cannot be written, and audit.required rejects what cannot be recorded',
+      { details: { reason: 'auditRequired' } },
+    );
   }
 
   end(call: ServiceCall, tookMs: number, error: unknown, answer: unknown): void {

@@ -159,7 +159,9 @@ export function checkClientCertificate(
       policy === 'yes'
         ? new KvError(
             'AUTH_FAILED',
-            'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key', { details: { reason: 'certificate' } })
+            'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key',
+            { details: { reason: 'certificate' } },
+          )
         : undefined;
     return { name: undefined, refusal };
   }
@@ -176,7 +178,7 @@ export function checkClientCertificate(
   return {
     name,
     refusal: new KvError('AUTH_FAILED', `the node refuses the certificate of ${subject}: ${problem}`, {
- details: { reason: REFUSAL_REASONS.get(problem) ?? 'certificate' },
- }),
+      details: { reason: REFUSAL_REASONS.get(problem) ?? 'certificate' },
+    }),
   };
 }

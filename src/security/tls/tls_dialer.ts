@@ -226,7 +226,9 @@ function checkRevocation(
   if (!revocations.includesAnyOf(chain)) return undefined;
   return new KvError(
     'AUTH_FAILED',
-    `the node's certificate is revoked in ${crlFile}: issue a new one for it`, { details: { reason: 'certificate' } });
+    `the node's certificate is revoked in ${crlFile}: issue a new one for it`,
+    { details: { reason: 'certificate' } },
+  );
 }
 
 const pemOf = (inlinePem: string | Uint8Array): string =>
@@ -246,23 +248,28 @@ function tlsFailure(cause: Error, isSecured: boolean): KvError {
     return new KvError(
       'AUTH_FAILED',
       `the node's certificate is not for the host that was dialed: ${cause.message}; tls.serverName names another`,
-      { cause, details: { reason: 'certificate' } });
+      { cause, details: { reason: 'certificate' } },
+    );
   if (NOT_TRUSTED.test(code))
     return new KvError(
       'AUTH_FAILED',
       `the node's certificate is not trusted (${code}): name the authority that has issued it, as ca or caFile, or --cacert`,
-      { cause, details: { reason: 'certificate' } });
+      { cause, details: { reason: 'certificate' } },
+    );
   if (reason.includes('CERTIFICATE_REQUIRED'))
     return new KvError(
       'AUTH_FAILED',
       'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key',
-      { cause, details: { reason: 'certificate' } });
+      { cause, details: { reason: 'certificate' } },
+    );
   if (reason.includes('ALERT_PROTOCOL_VERSION'))
     return new KvError('UNSUPPORTED', 'the other side does not speak TLS 1.3', { cause });
   const [alert] = /ALERT_[A-Z_]+/.exec(reason) ?? [];
   if (alert !== undefined)
     return new KvError('AUTH_FAILED', `the node refuses the certificate of this client (${alert})`, {
-      cause, details: { reason: 'certificate' } });
+      cause,
+      details: { reason: 'certificate' },
+    });
   if (NO_TLS.test(reason))
     return new KvError(
       'UNSUPPORTED',

@@ -86,7 +86,9 @@ export class StreamNetwork {
   listenFor(process: SimProcess): Listen {
     return async (address, events) => {
       if (this.#listening.has(address))
-        throw new KvError('UNAVAILABLE', `cannot listen on ${address}: it is in use`, { details: { reason: 'listenFailed' } });
+        throw new KvError('UNAVAILABLE', `cannot listen on ${address}: it is in use`, {
+          details: { reason: 'listenFailed' },
+        });
       this.#listening.set(address, { process, events });
       return {
         address,

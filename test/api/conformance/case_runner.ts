@@ -14,12 +14,12 @@ import {
   type ApiClient,
   type ApiCompare,
   type ApiEntry,
-  ConformanceError,
   type ApiEvent,
   type ApiOperation,
   type ApiResponse,
   type ApiResult,
   type ApiWatch,
+  ConformanceError,
 } from './api_client.ts';
 
 export type Request =
@@ -136,7 +136,11 @@ function isQuotaRequest({ type }: Request): boolean {
   return type === 'setQuota' || type === 'removeQuota' || type === 'quotas';
 }
 
-async function runQuotaRequest({ quotas }: ApiClient, request: QuotaRequest, names: RunScope): Promise<string> {
+async function runQuotaRequest(
+  { quotas }: ApiClient,
+  request: QuotaRequest,
+  names: RunScope,
+): Promise<string> {
   if (quotas === undefined) throw new Error('no api to ask for quotas');
   switch (request.type) {
     case 'setQuota':

@@ -3,8 +3,8 @@
  * response format.
  */
 import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
-import type { Case, Step } from './case_runner.ts';
 import type { ApiCompare, ApiDelete, ApiOperation, ApiPut, ApiRange, ApiTxn } from './api_client.ts';
+import type { Case, Step } from './case_runner.ts';
 
 const put = (key: string, value?: string, more: Partial<ApiPut> = {}): ApiPut => ({
   type: 'put',

@@ -45,7 +45,6 @@ import {
   type ApiCompare,
   type ApiDelete,
   type ApiEntry,
-  ConformanceError,
   type ApiEvent,
   type ApiOperation,
   type ApiPut,
@@ -54,6 +53,7 @@ import {
   type ApiResult,
   type ApiTxn,
   type ApiWatch,
+  ConformanceError,
 } from './api_client.ts';
 import { type EtcdMethod, EtcdStatusError, type EtcdTransport } from './etcd_transport.ts';
 

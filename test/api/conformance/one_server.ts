@@ -25,13 +25,13 @@ export async function startTestServer(
   logger: Logger = silentLogger,
 ): Promise<TestServer> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-doors-'));
-  const api = {
+  const listeners = {
     clientListen: '127.0.0.1:0',
     peerListen: '127.0.0.1:0',
     etcdListen: '127.0.0.1:0',
-    ...config.api,
+    ...config.door,
   };
-  const settings = { ...config, api, storage: { durability: 'os' as const, ...config.storage } };
+  const settings = { ...config, door: listeners, storage: { durability: 'os' as const, ...config.storage } };
   const server = await startServer({ path, logger, config: settings });
   await server.whenLed(10_000);
   const { etcdAddress } = server;

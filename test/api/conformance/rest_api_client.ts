@@ -10,7 +10,6 @@ import {
   type ApiCompare,
   type ApiDelete,
   type ApiEntry,
-  ConformanceError,
   type ApiEvent,
   type ApiOperation,
   type ApiPut,
@@ -19,6 +18,7 @@ import {
   type ApiResult,
   type ApiTxn,
   type ApiWatch,
+  ConformanceError,
 } from './api_client.ts';
 import type { Fetch } from './nats_fetch.ts';
 

@@ -11,12 +11,12 @@ import {
   type ApiClient,
   type ApiCompare,
   type ApiEntry,
-  ConformanceError,
   type ApiEvent,
   type ApiOperation,
   type ApiResponse,
   type ApiResult,
   type ApiWatch,
+  ConformanceError,
 } from './api_client.ts';
 
 const decoder = new TextDecoder();

@@ -12,7 +12,9 @@ const binaries = requireBinaries(['nats-server']);
 
 if (binaries !== undefined)
   test('serves calls, watches and the client library through the export of the manual', async () => {
-    const config = blocksOf('docs/operations/nats.md').find(({ text }) => text.startsWith('accounts {'))!.text;
+    const config = blocksOf('docs/operations/nats.md').find(({ text }) =>
+      text.startsWith('accounts {'),
+    )!.text;
     const node = { nats: { user: 'node-1', password: 'node-password' } };
     const lab = await NatsLab.start(binaries['nats-server'], node, config, {
       user: 'app',

@@ -225,10 +225,7 @@ export const TXN_ROUTES: readonly Route[] = [
   }),
 ];
 
-async function submitTxn(
-  { api, options, id }: Pick<RoutedRequest, 'api' | 'options' | 'id'>,
-  body: TxnBody,
-) {
+async function submitTxn({ api, options, id }: Pick<RoutedRequest, 'api' | 'options' | 'id'>, body: TxnBody) {
   const command = { type: 'txn', id, ...body } as const;
   const { revision, succeeded, results } = await write(api.service, command, 'txn', options);
   return { revision, succeeded, results: results.map(resultJson) };
