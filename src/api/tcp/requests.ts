@@ -203,13 +203,11 @@ const writeNumber = (out: ByteWriter, number: number): void => void out.varint(n
 
 const HANDLERS: Readonly<Record<number, Handler>> = {
   [OPCODE.RANGE]: async (reader, service, call, { maxFrameBytes, answers }) => {
-    const request = readRange(reader);
+    // Do not read more than fits in the client's largest frame.
+    const request = readRange(reader, Math.max(1, maxFrameBytes - RESPONSE_OVERHEAD_BYTES));
     checkUserKey(request.key);
     checkUserEnd(request.end);
-    // Do not read more than fits in the client's largest frame.
-    const frameLimit = Math.max(1, maxFrameBytes - RESPONSE_OVERHEAD_BYTES);
-    const maxBytes = request.maxBytes === 0 ? frameLimit : Math.min(request.maxBytes, frameLimit);
-    const response = await service.range({ ...request, maxBytes }, { ...call, room: answers });
+    const response = await service.range(request, { ...call, room: answers });
     return (out) => writeRangeResponse(out, response);
   },
   [OPCODE.ARCHIVE_LOG]: unary(

@@ -10,7 +10,7 @@
 import { KvError } from '../../foundation/errors.ts';
 import { copyRecord, keyAfter } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readGetResponse,
   readPage,
@@ -200,8 +200,7 @@ class RangeCall extends ReadCall<RangeRequest, RangeResponse> {
   }
 
   read(reader: ByteReader): RangeResponse {
-    const answer = readRangeResponse(reader);
-    return { ...answer, records: answer.records.map(copyRecord) };
+    return readRangeResponse(readerOfCopy(reader));
   }
 }
 
@@ -219,8 +218,7 @@ class ScanCall extends ReadCall<ScanPageRequest, ScanPageResponse> {
   }
 
   read(reader: ByteReader): ScanPageResponse {
-    const page = readPage(reader);
-    return { ...page, records: page.records.map((record) => copyRecord(record)) };
+    return readPage(readerOfCopy(reader));
   }
 }
 
@@ -238,4 +236,12 @@ class RevisionCall extends ScanCall {
     this.attempts++;
     super.write(writer, timeoutMs);
   }
+}
+
+/** The records of one response share one copy of it, which costs less than a buffer for each. */
+function readerOfCopy(reader: ByteReader): ByteReader {
+  const bytes = reader.rest();
+  const copy = Buffer.allocUnsafeSlow(bytes.length);
+  copy.set(bytes);
+  return new ByteReader(copy);
 }

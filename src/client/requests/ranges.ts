@@ -3,10 +3,12 @@
  *
  * Invariant: an empty range is still sent, because the response carries a revision.
  */
+
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
 import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
+import { rangeRequestOf } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest, ReadOptions } from '../../wire/messages/messages.ts';
 import type {
   Key,
@@ -61,28 +63,7 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
 export function rangeRequest(options: RangeOptions, maxKeyBytes: number, seenRevision: number): RangeRequest {
   const { key, end } = selectedKeys(options, maxKeyBytes);
-  const view = selectionOf(options);
-  const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, seenRevision);
-  // Spreads would take longer than a short read.
-  return {
-    key,
-    end,
-    limit: view.limit,
-    sortTarget: view.sortTarget,
-    sortOrder: view.sortOrder,
-    keysOnly: view.keysOnly,
-    countOnly: view.countOnly,
-    counted: view.counted,
-    minModRevision: view.minModRevision,
-    maxModRevision: view.maxModRevision,
-    minCreateRevision: view.minCreateRevision,
-    maxCreateRevision: view.maxCreateRevision,
-    level,
-    minRevision,
-    revision,
-    atTimeMs,
-    maxBytes: 0,
-  };
+  return rangeRequestOf(key, end, selectionOf(options), readOptionsOf(options, seenRevision), 0);
 }
 
 /**

@@ -342,7 +342,8 @@ export class ByteWriter {
   /** Like `byteString`, for bytes that may be in shared memory. */
   sharedByteString(bytes: Uint8Array): this {
     const at = this.varint(bytes.length).grow(bytes.length);
-    copyBytes(bytes, this.buffer, at);
+    if (bytes.buffer instanceof ArrayBuffer) this.buffer.set(bytes, at);
+    else copyBytes(bytes, this.buffer, at);
     return this;
   }
 

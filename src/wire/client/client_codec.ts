@@ -36,7 +36,7 @@ import {
   MIN_EVENT_BYTES,
   MIN_RECORD_BYTES,
 } from '../commands/result_codec.ts';
-import { readSelection, writeSelection } from '../commands/selection_codec.ts';
+import { rangeRequestOf, readSelection, writeSelection } from '../commands/selection_codec.ts';
 import type { Lineage } from '../messages/lineage.ts';
 import type {
   GetRequest,
@@ -280,16 +280,18 @@ export function writeRange(writer: ByteWriter, request: RangeRequest): void {
   writer.varint(request.maxBytes);
 }
 
-export function readRange(reader: ByteReader): RangeRequest {
+/** @param limitBytes Caps the request's `maxBytes`, and replaces a 0. */
+export function readRange(reader: ByteReader, limitBytes?: number): RangeRequest {
   const options = readReadOptions(reader);
   const flags = reader.u8();
   if (flags > RANGE_END) throw malformed('unknown range flags');
   const selection = readSelection(reader);
   const key = reader.byteString();
   const end = (flags & RANGE_END) !== 0 ? reader.byteString() : undefined;
-  const maxBytes = reader.varint();
+  const asked = reader.varint();
   reader.expectEnd();
-  return { ...options, ...selection, key, end, maxBytes };
+  const maxBytes = limitBytes === undefined ? asked : Math.min(asked || limitBytes, limitBytes);
+  return rangeRequestOf(key, end, selection, options, maxBytes);
 }
 
 /** Typical encoded size of a record, excluding its key and value. */

@@ -12,8 +12,10 @@
  *
  * Invariant: optional numbers are omitted when 0.
  */
+
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
+import type { RangeRequest, ReadOptions } from '../messages/messages.ts';
 
 const TARGETS: readonly SortTarget[] = ['key', 'version', 'createRevision', 'modRevision', 'value'];
 const ORDERS: readonly SortOrder[] = ['none', 'ascend', 'descend'];
@@ -96,4 +98,33 @@ function readOptionalNumber(reader: ByteReader, flags: number, at: number): numb
   const number = reader.varint();
   if (number === 0) throw malformed('a 0 written out');
   return number;
+}
+
+export function rangeRequestOf(
+  key: Uint8Array,
+  end: Uint8Array | undefined,
+  view: RangeSelection,
+  { level, minRevision, revision, atTimeMs }: ReadOptions,
+  maxBytes: number,
+): RangeRequest {
+  // Spreads would take longer than a short read.
+  return {
+    key,
+    end,
+    limit: view.limit,
+    sortTarget: view.sortTarget,
+    sortOrder: view.sortOrder,
+    keysOnly: view.keysOnly,
+    countOnly: view.countOnly,
+    counted: view.counted,
+    minModRevision: view.minModRevision,
+    maxModRevision: view.maxModRevision,
+    minCreateRevision: view.minCreateRevision,
+    maxCreateRevision: view.maxCreateRevision,
+    level,
+    minRevision,
+    revision,
+    atTimeMs,
+    maxBytes,
+  };
 }
