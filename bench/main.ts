@@ -64,7 +64,7 @@ Groups: micro, engine, applications, cluster, grpc, scale, nats, rest, secure, o
   --keys N                 engine: keys of the small cases; applications: records (100000)
   --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
-  --chart                  engine: draw the rows into docs/reference/bench_engine.svg
+  --chart                  engine: draw the rows into build/bench_engine.svg
   --progress               engine: print every step on standard error
   --kills N                failover: how often the leader is killed (50)
 

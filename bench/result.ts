@@ -43,7 +43,7 @@ export interface BenchOptions {
   readonly etcd: boolean;
   /** The other engines to compare with Kvorum's. */
   readonly peers: 'none' | 'lmdb' | 'all';
-  /** Write the chart of the engine benchmark into docs/. */
+  /** Write the chart of the engine benchmark into build/. */
   readonly chart: boolean;
   /** Print each engine benchmark step to standard error, because results appear only when a section ends. */
   readonly progress: boolean;

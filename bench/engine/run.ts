@@ -33,7 +33,7 @@ import {
 } from './protocol.ts';
 
 const PROGRAM = fileURLToPath(new URL('./child.js', import.meta.url));
-const CHART = fileURLToPath(new URL('../../../docs/reference/bench_engine.svg', import.meta.url));
+const CHART = fileURLToPath(new URL('../../bench_engine.svg', import.meta.url));
 /** A step that takes longer is considered hung. */
 const STEP_TIMEOUT_MS = 600_000;
 const MEMTABLE = 'memtable';
