@@ -37,7 +37,8 @@ export interface ServiceCall {
   /** The stage timings of a slow or traced write. Available in `end`, and only on the leader. */
   readonly stages?: WriteStages | undefined;
   /**
-   * The call's first argument: a request object or an encoded command. Listeners never reuse a command's buffer.
+   * The call's first argument: a request object or an encoded command. Listeners never reuse a command's
+   * buffer.
    */
   readonly request: unknown;
   /** The call's second argument, such as the limits of a quota. It may be a password. */

@@ -34,7 +34,7 @@ async function bash(script: string, cwd: string): Promise<string> {
   return stdout;
 }
 
-test('a fresh clone starts three nodes, which answer as the page says', async () => {
+test('starts three nodes in a fresh clone, which respond as the README says', async () => {
   const servers = await Promise.all(PORTS.map(listenOn));
   for (const server of servers) server?.close();
   assert.not(
@@ -72,7 +72,7 @@ test('a fresh clone starts three nodes, which answer as the page says', async ()
   }
 });
 
-test('the program of the page runs in an empty project, with the package from a git URL', async () => {
+test('runs the program of the README when the package is installed from a git URL', async () => {
   const author = 'git -c user.name=kvorum -c user.email=kvorum@localhost';
   await bash(`git init -q; git add -A; ${author} commit -qm clone`, clone);
   mkdirSync(project);
@@ -82,7 +82,7 @@ test('the program of the page runs in an empty project, with the package from a 
   await bash(ways, project);
   writeFileSync(join(project, 'app.mjs'), program!);
   assert.is(await bash('node app.mjs', project), 'Ada 1\nuser/1 Ada\nI own it\n');
-  assert.is(await bash('node app.mjs', project), 'Ada 2\nuser/1 Ada\nsomebody else does\n');
+  assert.is(await bash('node app.mjs', project), 'Ada 2\nuser/1 Ada\nalready taken\n');
 });
 
 test.after(killAll);

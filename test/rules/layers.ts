@@ -354,6 +354,7 @@ export const LAYERS: readonly Layer[] = [
     packages: 'everything',
   },
   { name: 'dashboards', paths: ['deploy/'], mayImport: [] },
+  { name: 'reference', paths: ['scripts/reference/'], mayImport: 'everything', packages: ['commander'] },
   { name: 'build', paths: ['scripts/'], mayImport: [], packages: ['assemblyscript', 'esbuild'] },
   { name: 'tests', paths: ['test/'], mayImport: 'everything', packages: 'everything' },
   { name: 'benchmarks', paths: ['bench/'], mayImport: 'everything', packages: 'everything' },

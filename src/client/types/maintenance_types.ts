@@ -12,7 +12,7 @@ export interface QuotaSettings {
   /** The limit on the total size of keys and values. */
   readonly maxBytes?: number | undefined;
   readonly maxKeys?: number | undefined;
-  /** Enforced per node, for requests that arrive through a door. */
+  /** Enforced per node, for requests that arrive over the network. */
   readonly maxRequestsPerSecond?: number | undefined;
 }
 /** A quota and the current usage under its prefix. A limit of 0 means unlimited. */

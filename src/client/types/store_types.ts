@@ -292,15 +292,43 @@ export interface IncrementOptions extends CallOptions, IncrementFields {}
  * or bytes and reads return bytes. With a codec, both are the codec's type. `K` is the type of returned keys.
  */
 export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends AsyncDisposable {
-  /** Returns the value, or undefined if the key does not exist. */
+  /**
+   * Returns the value, or undefined if the key does not exist.
+   * @example
+   * await store.put('city', 'Oslo');
+   * const bytes = await store.get('city');
+   * console.log(bytes && new TextDecoder().decode(bytes)); // Oslo
+   */
   get(key: Key, options?: ReadCallOptions): Promise<Out | undefined>;
+  /**
+   * Returns the value with its revisions, lease and expiry, or undefined if the key does not exist.
+   * @example
+   * await store.put('city', 'Oslo');
+   * const entry = await store.getEntry('city');
+   * console.log(entry?.version, entry?.modRevision);
+   */
   getEntry(key: Key, options?: ReadCallOptions): Promise<KeyEntry<Out, K> | undefined>;
+  /**
+   * Writes a key, and returns the revision of the write.
+   * @example
+   * const { revision } = await store.put('session/7', 'ann', { ttlMs: 30_000 });
+   * console.log(revision);
+   */
   put(key: Key, value: In, options?: PutOptions): Promise<{ readonly revision: number }>;
+  /**
+   * Deletes a key. `deleted` is false if it did not exist.
+   * @example
+   * const { deleted } = await store.delete('no such key');
+   * console.log(deleted); // false
+   */
   delete(key: Key, options?: CallOptions): Promise<{ readonly revision: number; readonly deleted: boolean }>;
   /**
    * Deletes all keys in a range in a single revision. Requires a key or a bound: `{ prefix: '' }` is all
    * keys.
    * @throws KvError REQUEST_TOO_LARGE if the range exceeds `limits.maxDeleteRangeKeys`
+   * @example
+   * const { deleted } = await store.deleteRange({ prefix: 'cache/' });
+   * console.log(`${deleted} keys deleted`);
    */
   deleteRange(
     range: DeletedKeys & CallOptions,
@@ -308,6 +336,8 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
   /**
    * Iterates over keys in order at one revision, fetching pages on demand. A plain key argument is treated as
    * a prefix.
+   * @example
+   * for await (const { key, value } of store.withTextKeys().scan('session/')) console.log(key, value);
    */
   scan<KeysOnly extends boolean = false>(
     prefix: Key,
@@ -319,6 +349,9 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
   /**
    * Reads a range in one response. The node does the filtering, sorting, limiting and counting.
    * @throws KvError REQUEST_TOO_LARGE if the result is too large. Set a limit or use `scan`.
+   * @example
+   * const { entries, more } = await store.range({ prefix: 'session/', reverse: true, limit: 10 });
+   * console.log(entries.length, more);
    */
   range<KeysOnly extends boolean = false>(
     prefix: Key,
@@ -327,43 +360,102 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
   range<KeysOnly extends boolean = false>(
     options?: Showing<RangeOptions, KeysOnly>,
   ): Promise<RangeAnswer<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
-  /** Returns the number of selected keys that pass the filters. */
+  /**
+   * Returns the number of selected keys that pass the filters.
+   * @example
+   * console.log(await store.count('session/'));
+   */
   count(prefix: Key, options?: AfterPrefix<CountOptions>): Promise<number>;
   count(options?: CountOptions): Promise<number>;
   /**
    * Applies all operations atomically in a single revision.
    * @throws KvError DUPLICATE_KEY if a key appears more than once
+   * @example
+   * await store.batch([
+   *   { type: 'put', key: 'done/1', value: 'report' },
+   *   { type: 'delete', key: 'todo/1' },
+   * ]);
    */
   batch(
     operations: readonly BatchOperation<In>[],
     options?: CallOptions,
   ): Promise<{ readonly revision: number }>;
+  /**
+   * Runs `then` if every comparison holds, and `else` otherwise, atomically in one revision.
+   * @example
+   * const { succeeded } = await store.txn({
+   *   compare: [{ key: 'names/ann', exists: false }],
+   *   then: [{ type: 'put', key: 'names/ann', value: 'user 7' }],
+   * });
+   * console.log(succeeded ? 'registered' : 'taken');
+   */
   txn(request: TxnRequest<In>, options?: CallOptions): Promise<TxnResponse<Out, K>>;
   /**
    * Yields the changes after this call in order, without gaps or duplicates, across reconnects. Ends only
    * when the signal aborts, the store closes or an error occurs.
+   * @example
+   * const changes = store.withTextKeys().watch({ prefix: 'flags/' });
+   * await store.put('flags/dark', 'on');
+   * for await (const { type, key } of changes) {
+   *   console.log(type, key); // put flags/dark
+   *   break;
+   * }
    */
   watch(options?: WatchOptions): AsyncIterable<WatchEvent<Out, K>>;
-  /** Resets a key's TTL, where 0 removes the expiry. Returns false if the key does not exist. */
+  /**
+   * Resets a key's TTL, where 0 removes the expiry. Returns false if the key does not exist.
+   * @example
+   * await store.put('session/8', 'bob', { ttlMs: 30_000 });
+   * await store.touch('session/8', { ttlMs: 60_000 });
+   */
   touch(key: Key, options: { readonly ttlMs: number } & CallOptions): Promise<boolean>;
   /**
    * Streams a snapshot of the whole store from the leader, or from another node if the leader is unreachable.
    * Not available in reader threads.
    * @throws KvError UNAVAILABLE, NO_SPACE
+   * @example
+   * import { writeFile } from 'node:fs/promises';
+   *
+   * const { chunks } = await store.snapshot();
+   * await writeFile('store.snap', chunks);
    */
   snapshot(options?: CallOptions): Promise<StoreSnapshot>;
-  /** Manages leases. The keys attached to a lease are deleted together when its owner stops renewing it. */
+  /**
+   * Manages leases. The keys attached to a lease are deleted together when its owner stops renewing it.
+   * @example
+   * const { id } = await store.leases.grant({ ttlMs: 10_000 });
+   * await store.put('workers/1', 'up', { lease: id });
+   * await store.leases.revoke(id); // deletes workers/1
+   */
   readonly leases: StoreLeases;
   /**
    * Acquires the named lock, waiting until it is free. The lock is held until it is released or lost.
    * @throws KvError TIMEOUT, CANCELLED, LEASE_EXPIRED
+   * @example
+   * await using lock = await store.lock('invoices', { timeoutMs: 5_000 });
+   * console.log(lock.fence);
    */
   lock(name: Key, options?: ContendOptions): Promise<Lock>;
-  /** Returns the named election, in which one candidate at a time leads and publishes a value. */
+  /**
+   * Returns the named election, in which one candidate at a time leads and publishes a value.
+   * @example
+   * const leadership = await store.election('mailer').campaign('host-1');
+   * await leadership.resign();
+   */
   election(name: Key): Election<In, Out>;
-  /** Manages users, roles and permissions. */
+  /**
+   * Manages users, roles and permissions.
+   * @example
+   * await store.auth.addRole('auditor');
+   * await store.auth.deleteRole('auditor');
+   */
   readonly auth: StoreAuth;
-  /** Maintenance operations: compaction, hashes, alarms and quotas. */
+  /**
+   * Maintenance operations: compaction, hashes, alarms and quotas.
+   * @example
+   * await store.maintenance.setQuota('uploads/', { maxKeys: 1_000 });
+   * await store.maintenance.removeQuota('uploads/');
+   */
   readonly maintenance: StoreMaintenance;
   /** @deprecated Use `maintenance`. */
   readonly upkeep: StoreMaintenance;
@@ -372,14 +464,33 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * as 0. The key keeps its lease.
    * @throws KvError INVALID_ARGUMENT if the value is not an integer or the sum exceeds
    * Number.MAX_SAFE_INTEGER
+   * @example
+   * const hits = await store.increment('hits/bob', { ttlMs: 60_000, keepTtl: true });
+   * console.log(hits > 100 ? 'over the limit' : 'allowed');
    */
   increment(key: Key, options?: IncrementOptions): Promise<number>;
-  /** Returns a view of this store that converts values with `codec`. Closing either closes both. */
+  /**
+   * Returns a view of this store that converts values with `codec`. Closing either closes both.
+   * @example
+   * import { jsonCodec } from 'kvorum';
+   *
+   * const people = store.withCodec(jsonCodec<{ name: string }>());
+   * await people.put('people/1', { name: 'Ada' });
+   * console.log((await people.get('people/1'))?.name); // Ada
+   */
   withCodec<V>(codec: Codec<V>): Store<V, V, K>;
   /**
    * Returns a view of this store that returns keys as strings. Reading a key that is not valid UTF-8 fails
    * with UNSUPPORTED.
+   * @example
+   * const { entries } = await store.withTextKeys().range('people/');
+   * console.log(entries.map(({ key }) => key));
    */
   withTextKeys(): Store<In, Out, string>;
+  /**
+   * Closes the store and all its views, and ends their watches. `await using` calls it too.
+   * @example
+   * await store.close();
+   */
   close(): Promise<void>;
 }

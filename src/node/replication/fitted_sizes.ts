@@ -2,9 +2,9 @@
  * Scales the memtable, table and log segment sizes down to fit a small disk.
  *
  * The store truncates, flushes and compacts in these whole units. Reclaiming space on a full disk takes free
- * space for a few of them (docs/internals/decisions/0019_space_for_reclaiming.md), so a small disk needs small
- * units. The configured sizes are upper bounds and apply unchanged if the disk can hold `MIN_UNITS_PER_DISK`
- * units.
+ * space for a few of them (docs/internals/decisions/0019_space_for_reclaiming.md), so a small disk needs
+ * small units. The configured sizes are upper bounds and apply unchanged if the disk can hold
+ * `MIN_UNITS_PER_DISK` units.
  *
  * Invariant: no unit is larger than configured, or smaller than `MIN_UNIT_BYTES` unless configured so.
  */

@@ -9,8 +9,8 @@
  * count from the time of the call. `fork` clones the disk, including unsynced changes, so that a test can
  * crash one run at each of its operations.
  *
- * `takeSpace` and `freeSpace` simulate other programs that use the disk. `takeSpaceAt` can do so between a free
- * space check and the write that relies on it.
+ * `takeSpace` and `freeSpace` simulate other programs that use the disk. `takeSpaceAt` can do so between a
+ * free space check and the write that relies on it.
  */
 import type { MaybePromise } from '../../foundation/record.ts';
 import { type Disk, DiskError, type DiskErrorCode, type DiskFile, writeFullySync } from './disk.ts';

@@ -1,6 +1,6 @@
 /**
- * The adapter interface of the conformance suite. Each `ApiClient` implementation maps one door to common request
- * and response types.
+ * The adapter interface of the conformance suite. Each `ApiClient` implementation maps one door to common
+ * request and response types.
  *
  * The types follow the public store API, limited to the features that all doors support. Keys and values are
  * strings.

@@ -542,7 +542,8 @@ export function garbageBytes(
  * 2. If that is still too large, split the upper tables one at a time at the boundaries of the tables below
  *    (`split`). Each piece then overlaps at most one table and can be merged with it alone.
  *
- * A part therefore needs space for at most two tables (docs/internals/decisions/0019_space_for_reclaiming.md).
+ * A part therefore needs space for at most two tables
+ * (docs/internals/decisions/0019_space_for_reclaiming.md).
  *
  * The picker's invariants hold. A level 0 run moves down only if no older overlapping run
  * stays behind. Splitting terminates, because a piece is never split again over the same lower tables.

@@ -1,0 +1,35 @@
+/** Writes the reference of the command line: the help of every command. */
+import type { Command } from 'commander';
+import { addAllCommands } from '../../src/cli/full_program.ts';
+import { createProgram } from '../../src/cli/program.ts';
+
+const WIDTH = 110;
+const INTRODUCTION = `# Command-line reference
+
+<!-- \`npm run docs\` generates this page from the commands' help. -->
+
+The options of \`kvorum\` itself apply to every command.
+In a clone, run the program as \`./kvorum\`.`;
+
+function sections(command: Command, path: readonly string[]): string[] {
+  let help = '';
+  const writeOut = (text: string): void => {
+    help += text;
+  };
+  command
+    .configureOutput({ writeOut, getOutHelpWidth: () => WIDTH, getOutHasColors: () => false })
+    .outputHelp();
+  const heading = `${path.length > 2 ? '###' : '##'} ${path.join(' ')}`;
+  const visible = command
+    .createHelp()
+    .visibleCommands(command)
+    .filter((one) => command.commands.includes(one));
+  return [
+    `${heading}\n\n\`\`\`text\n${help.trimEnd()}\n\`\`\``,
+    ...visible.flatMap((one) => sections(one, [...path, one.name()])),
+  ];
+}
+
+export function cliPage(): string {
+  return `${[INTRODUCTION, ...sections(createProgram(addAllCommands), ['kvorum'])].join('\n\n')}\n`;
+}

@@ -1,0 +1,85 @@
+/**
+ * Reads the declaration files that the compiler writes. TypeDoc needs the compiler API of TypeScript 6 or
+ * earlier, and these files are regular enough to do without.
+ *
+ * Invariant: a top-level statement starts in column 0, and everything within it is indented or closes it.
+ */
+import { readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+
+export interface Documented {
+  readonly name: string;
+  /** The doc comment, without its markers. */
+  readonly comment: string;
+  /** With all its overloads. */
+  readonly code: string;
+}
+
+export interface Declaration extends Documented {
+  readonly file: string;
+}
+
+const STATEMENT = /^(?:export )?(?:declare )?(?:interface|type|class|function|const) (\w+)/;
+const LISTED_NAMES = /^(import|export) (?:type )?\{(.*)\} from '(\..*)';$/gm;
+const ALL_NAMES = /^export (?:type )?\* from '(\..*)';$/gm;
+
+/** Splits unindented statements or members, and merges the overloads of a name. */
+export function documentedIn(text: string, start: RegExp): Documented[] {
+  const found = new Map<string, Documented>();
+  for (const [, comment = '', code = ''] of text.matchAll(
+    /^(?:\/\*\*((?:(?!\*\/)[\s\S])*)\*\/\n)?([\w[].*(?:\n[ })\]>].*)*)/gm,
+  )) {
+    const name = start.exec(code)?.[1];
+    if (name === undefined) continue;
+    const earlier = found.get(name);
+    found.set(name, {
+      name,
+      comment: earlier?.comment || comment.replace(/^ ?\*? ?/gm, '').trim(),
+      code: earlier === undefined ? code : `${earlier.code}\n${code}`,
+    });
+  }
+  return [...found.values()];
+}
+
+const fileOf = (from: string, specifier: string): string =>
+  join(dirname(from), specifier.replace(/\.ts$/, '.d.ts'));
+
+/** The names in a file's `import { ... }` or `export { ... }` statements. */
+function listedIn(file: string, keyword: string): { name: string; original: string; file: string }[] {
+  return [...readFileSync(file, 'utf8').matchAll(LISTED_NAMES)]
+    .filter((match) => match[1] === keyword)
+    .flatMap(([, , names = '', from = '']) =>
+      names.split(',').flatMap((entry) => {
+        const [, original, name = original] = /(\w+)(?: as (\w+))?\s*$/.exec(entry) ?? [];
+        return original && name ? [{ name, original, file: fileOf(file, from) }] : [];
+      }),
+    );
+}
+
+function declaredIn(file: string): Declaration[] {
+  return documentedIn(readFileSync(file, 'utf8'), STATEMENT).map((one) => ({ ...one, file }));
+}
+
+/** Finds what a name means in a file. A constant of type `typeof f` gets the signatures of `f`. */
+export function resolve(file: string, name: string): Declaration | undefined {
+  const own = declaredIn(file).find((one) => one.name === name);
+  if (own !== undefined) {
+    const alias = /const \w+: typeof (\w+);$/.exec(own.code)?.[1];
+    return (alias && resolve(file, alias)) || own;
+  }
+  const listed = [...listedIn(file, 'import'), ...listedIn(file, 'export')].find((one) => one.name === name);
+  return listed && resolve(listed.file, listed.original);
+}
+
+/** @throws Error if an exported name has no declaration */
+export function exportsOf(file: string): Declaration[] {
+  const listed = listedIn(file, 'export').map(({ name, original, file: from }) => {
+    const found = resolve(from, original);
+    if (found === undefined) throw new Error(`${from} does not declare ${original}`);
+    return { ...found, name, code: found.code.replace(found.name, name) };
+  });
+  const all = [...readFileSync(file, 'utf8').matchAll(ALL_NAMES)].flatMap(([, from = '']) =>
+    exportsOf(fileOf(file, from)),
+  );
+  return [...declaredIn(file).filter(({ code }) => code.startsWith('export ')), ...listed, ...all];
+}

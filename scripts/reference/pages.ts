@@ -1,0 +1,11 @@
+/** The generated pages of the manual, by path. */
+import { errorsPage, settingsPage } from '../../src/cli/config/reference_pages.ts';
+import { apiPage } from './api_page.ts';
+import { cliPage } from './cli_page.ts';
+
+export const GENERATED_PAGES: Readonly<Record<string, () => string>> = {
+  'docs/reference/api.md': apiPage,
+  'docs/reference/cli.md': cliPage,
+  'docs/reference/configuration.md': settingsPage,
+  'docs/reference/errors.md': errorsPage,
+};
