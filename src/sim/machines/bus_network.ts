@@ -5,7 +5,6 @@
  * The network tracks every frame from `send` to delivery and reports unexpected frames to its observer.
  */
 
-import { crc32 } from 'node:zlib';
 import { NatsConnector } from '../../../transports/nats.ts';
 import { StreamTransport } from '../../../transports/stream_transport.ts';
 import { joinParts, type TransportEvents, type TransportStats } from '../../../transports/transport.ts';
@@ -13,6 +12,7 @@ import { natsNameOf } from '../../foundation/address.ts';
 import type { Bus } from '../../foundation/nats/bus.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import type { NodeId } from '../../raft/types.ts';
+import { crc32 } from '../../storage/crc32.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 import { describeFrame } from '../timeline/frame_text.ts';

@@ -9,8 +9,9 @@
  * broker is disconnected. Subscriptions survive reconnects. A client that exceeds its pending byte limit is
  * disconnected as a slow consumer. Messages are copied, so processes share no memory.
  */
-import { crc32 } from 'node:zlib';
+
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../foundation/nats/bus.ts';
+import { crc32 } from '../../storage/crc32.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';

@@ -10,11 +10,11 @@
  * - If a link stays blocked past the idle timeout, both ends disconnect. They reconnect after it heals.
  */
 
-import { crc32 } from 'node:zlib';
 import { DEFAULT_LIMIT_BYTES, type MemoryLinks, MemoryTransport } from '../../../transports/memory.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import type { NodeId } from '../../raft/types.ts';
+import { crc32 } from '../../storage/crc32.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';

@@ -9,10 +9,11 @@
  * - A process exit resets its streams. After power loss they stay silent until the machine is back up and
  *   responds with a reset.
  */
-import { crc32 } from 'node:zlib';
+
 import { KvError } from '../../foundation/errors.ts';
 import type { ByteStream, Dial, Listen, ListenEvents } from '../../foundation/streams/byte_stream.ts';
 import { StreamEvents } from '../../foundation/streams/byte_stream.ts';
+import { crc32 } from '../../storage/crc32.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';

@@ -20,10 +20,11 @@
  * The encoder's output is canonical. The decoder checks all lengths against the end of the buffer and all
  * numbers against MAX_SAFE_INTEGER.
  */
-import { crc32 } from 'node:zlib';
+
 import { viewOf } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { AppliedState, StoredRecord } from '../../foundation/record.ts';
+import { crc32 } from '../crc32.ts';
 import { isNewer } from '../newer_format.ts';
 
 const MAGIC = Uint8Array.from('KVSNAP\r\n', (character) => character.charCodeAt(0));

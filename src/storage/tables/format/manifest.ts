@@ -19,9 +19,10 @@
  * - A manifest is written only if it can be decoded.
  * - A crash during replacement leaves either the old or the new manifest intact.
  */
-import { crc32 } from 'node:zlib';
+
 import { isError, KvError, messageOf } from '../../../foundation/errors.ts';
 import type { AppliedState } from '../../../foundation/record.ts';
+import { crc32 } from '../../crc32.ts';
 import { type Disk, DiskError } from '../../disk/disk.ts';
 import { MAX_STORED_KEY_BYTES } from '../../memtable/memtable.ts';
 import { isNewer, newerFormatError } from '../../newer_format.ts';
