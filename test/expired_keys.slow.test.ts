@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { type EmbeddedStore, open } from '../src/index.ts';
+import { codeOf } from './outcomes.ts';
 import { test } from './suite.ts';
 
 async function inDirectory(run: (path: string) => Promise<void>): Promise<void> {
@@ -68,6 +69,16 @@ test('open does not wait for many expired keys, and no call sees one of them', (
       assert.ok(ended.revision > revision);
       return await store.count({ prefix: 'old/', revision: ended.revision });
     };
+    cpSync(source, join(path, 'closed'), { recursive: true });
+    const closed = await open({ path: join(path, 'closed'), config });
+    const codes = [
+      closed.range('old/'),
+      closed.count(),
+      closed.getMany([last]),
+      closed.deleteRange({ prefix: 'old/' }),
+    ].map((call) => codeOf(call));
+    await closed.close();
+    for (const code of await Promise.all(codes)) assert.match(code, /^(CLOSED|UNAVAILABLE)$/);
     const ofOneKey = await afterOpen('keys', async (store) => {
       assert.is(await store.get(last), undefined);
       assert.is(await store.getEntry(backlogKey(BACKLOG - 2)), undefined);

@@ -39,7 +39,9 @@ test('gives advice on the archive when the archive failed, and on the node other
 });
 
 test('advises by the last attempt when retries end in a timeout', () => {
-  const cause = new KvError('UNAVAILABLE', 'audit.required rejects what cannot be recorded');
+  const cause = new KvError('UNAVAILABLE', 'the audit log cannot be written', {
+    details: { reason: 'auditRequired' },
+  });
   assert.match(adviceFor(new KvError('TIMEOUT', 'no answer', { cause }), 'put')!, 'audit directory');
   assert.match(adviceFor(new KvError('TIMEOUT', 'no answer'), 'put')!, '--timeout');
   assert.match(adviceFor(new KvError('TIMEOUT', 'no answer'), 'serve')!, '--join');

@@ -219,7 +219,10 @@ test('the chart has the alerts of Prometheus, and names the job that they look f
   assert.match(JSON.stringify(monitors[1]), /"replacement":"kvorum-stores-kvorum-backup"/);
   for (const job of ['kvorum-stores-kvorum', 'kvorum-stores-kvorum-backup'])
     assert.match(JSON.stringify(groups), `\\nor on (job) absent(up{job=\\"${job}\\"})`);
-  assert.match(JSON.stringify(groups), /"runbook_url":"https:\/\/wiki\/docs\/alerts.md#kvorumnoleader"/);
+  assert.match(
+    JSON.stringify(groups),
+    /"runbook_url":"https:\/\/wiki\/docs\/operations\/alerts.md#kvorumnoleader"/,
+  );
 });
 
 test('the plain manifests are the chart with its defaults', () => {

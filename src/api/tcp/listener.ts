@@ -46,12 +46,12 @@ export interface TcpListener {
  * @throws KvError UNAVAILABLE when it cannot listen there.
  */
 export async function startTcpListener(options: TcpListenerOptions): Promise<TcpListener> {
-  const door = new ApiClient(options);
+  const door = new ClientListener(options);
   await door.listen();
   return door;
 }
 
-class ApiClient implements TcpListener {
+class ClientListener implements TcpListener {
   address = '';
   private readonly options: TcpListenerOptions;
   private readonly context: ConnectionContext;

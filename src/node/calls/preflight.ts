@@ -33,6 +33,7 @@ export async function preflight(replica: Replica, expiry: ExpiryBacklog, command
   if (expiry.backlog !== undefined) {
     const { keys, ranges } = stateMachine.reads(command);
     await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys]));
+    replica.checkOpen();
   }
   // Apply would hold the event loop while it finds the same. A count proves nothing while earlier writes are
   // pending, and they have usually ended by the second.

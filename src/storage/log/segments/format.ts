@@ -18,9 +18,9 @@
  * distinguish corruption from a torn tail.
  */
 
+import { crc32 } from 'node:zlib';
 import type { Entry } from '../../../raft/types.ts';
 import { bulkCrc32 } from '../../block_checksum.ts';
-import { crc32 } from '../../crc32.ts';
 
 export const FORMAT_VERSION = 1;
 export const HEADER_BYTES = 128;
