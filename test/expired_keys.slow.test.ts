@@ -78,7 +78,7 @@ test('open does not wait for many expired keys, and no call sees one of them', (
       closed.deleteRange({ prefix: 'old/' }),
     ].map((call) => codeOf(call));
     await closed.close();
-    for (const code of await Promise.all(codes)) assert.match(code, /^(CLOSED|UNAVAILABLE)$/);
+    assert.equal(await Promise.all(codes), ['UNAVAILABLE', 'UNAVAILABLE', 'CLOSED', 'UNAVAILABLE']);
     const ofOneKey = await afterOpen('keys', async (store) => {
       assert.is(await store.get(last), undefined);
       assert.is(await store.getEntry(backlogKey(BACKLOG - 2)), undefined);

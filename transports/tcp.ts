@@ -1,7 +1,7 @@
 /** Connects peers over TCP. */
 import { createServer, connect as netConnect, type Server, type Socket } from 'node:net';
 import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/foundation/address.ts';
-import { KvError } from '../src/foundation/errors.ts';
+import { KvError, listenFailed } from '../src/foundation/errors.ts';
 import {
   type ConnectorEvents,
   isPlainEndpoint,
@@ -80,10 +80,7 @@ export class TcpConnector implements PeerConnector {
     const server = this.#sockets.createServer(events);
     this.#server = server;
     await new Promise<void>((resolve, reject) => {
-      server.once('error', (cause) => {
-        const message = `cannot listen on ${formatAddress(host, port)}: ${cause.message}`;
-        reject(new KvError('UNAVAILABLE', message, { cause, details: { reason: 'listenFailed' } }));
-      });
+      server.once('error', (cause) => reject(listenFailed(formatAddress(host, port), cause)));
       server.once('close', () => reject(new KvError('CLOSED', 'the transport is closed')));
       server.listen(port, host, () => {
         server.removeAllListeners('error');

@@ -14,7 +14,7 @@ import type { Command } from 'commander';
 import { withFreePort } from '../../transports/server_addresses.ts';
 import { connectAdmin } from '../client/cluster/admin.ts';
 import { resolveTransport } from '../connect.ts';
-import { isError, KvError } from '../foundation/errors.ts';
+import { isError, KvError, listenFailed } from '../foundation/errors.ts';
 import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../real_ports.ts';
 import { refuseEmptyPath, refuseForeignDirectory } from '../storage/disk/foreign_directory.ts';
@@ -469,12 +469,7 @@ function mustBeFree(address: string): Promise<void> {
   return new Promise((resolve, reject) => {
     const probe = createServer();
     probe.once('error', (cause) => {
-      reject(
-        new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, {
-          cause,
-          details: { reason: 'listenFailed' },
-        }),
-      );
+      reject(listenFailed(address, cause));
     });
     probe.listen(Number(address.slice(colon + 1)), address.slice(0, colon), () =>
       probe.close(() => resolve()),

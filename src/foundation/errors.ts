@@ -170,6 +170,18 @@ export function isCorruptionError(error: unknown): boolean {
 /** The error for an argument that the caller must correct. */
 export const invalidArgument = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);
 
+/** The error for an address that a server could not bind. */
+export function listenFailed(address: string, cause: Error): KvError {
+  const details = { reason: 'listenFailed' };
+  return new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, { cause, details });
+}
+
+/** The error for a settings, key or secret file that could not be read. */
+export function unreadableFile(file: string, cause: unknown): KvError {
+  const details = { reason: 'unreadableFile', file };
+  return new KvError('CONFIG_INVALID', `${file} can't be read`, { cause, details });
+}
+
 /** The error for damage at a known offset of a file. */
 export function corruptFile(file: string, offset: number, problem: string): KvError {
   return new KvError('CORRUPT', `${file}: damaged at offset ${offset}: ${problem}`, {

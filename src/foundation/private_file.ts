@@ -1,6 +1,6 @@
 /** Files that hold secrets: private keys, passwords and tokens. */
 import { readFileSync, statSync } from 'node:fs';
-import { KvError } from './errors.ts';
+import { KvError, unreadableFile } from './errors.ts';
 import { decodeTextFile } from './text_file.ts';
 
 const OTHERS_ACCESS = 0o006;
@@ -70,10 +70,7 @@ function accessOf(path: string): FileAccess {
   try {
     return statSync(path);
   } catch (cause) {
-    throw new KvError('CONFIG_INVALID', `${path} can't be read`, {
-      cause,
-      details: { reason: 'unreadableFile', file: path },
-    });
+    throw unreadableFile(path, cause);
   }
 }
 
@@ -90,10 +87,7 @@ export function readSecretFile(path: string): string {
     text = readOnce.get(path) ?? decodeTextFile(readFileSync(path));
     if (/^\/dev\/(stdin$|fd\/)/.test(path) || statSync(path).isFIFO()) readOnce.set(path, text);
   } catch (cause) {
-    throw new KvError('CONFIG_INVALID', `${path} can't be read`, {
-      cause,
-      details: { reason: 'unreadableFile', file: path },
-    });
+    throw unreadableFile(path, cause);
   }
   const secret = text.replace(/\n$/, '');
   if (secret === '') throw new KvError('CONFIG_INVALID', `${path} is empty`, { details: { file: path } });

@@ -18,7 +18,7 @@ import { createCipheriv, createDecipheriv, createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { gunzip, gzip } from 'node:zlib';
-import { KvError, messageOf } from '../../foundation/errors.ts';
+import { KvError, messageOf, unreadableFile } from '../../foundation/errors.ts';
 import type { Random } from '../../foundation/ports.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
@@ -156,10 +156,7 @@ export function readEncryptionKey(path: string): EncryptionKey {
   try {
     content = readFileSync(path);
   } catch (cause) {
-    throw new KvError('CONFIG_INVALID', `${path} can't be read`, {
-      cause,
-      details: { reason: 'unreadableFile', file: path },
-    });
+    throw unreadableFile(path, cause);
   }
   const bytes = keyBytes(content);
   if (bytes !== undefined) return encryptionKeyOf(bytes);

@@ -1,7 +1,7 @@
 /** Serves a running archiver's progress at `GET /metrics`. With `?ready`, the status is a readiness probe. */
 import { createServer } from 'node:http';
 import type { Archiver } from '../../backup/archiver/archiver.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, listenFailed } from '../../foundation/errors.ts';
 import { addressSchema } from '../../foundation/settings/config_schema.ts';
 
 type Row = readonly [name: string, help: string, value: number];
@@ -69,14 +69,7 @@ export async function serveBackupMetrics(
     response.end(isMetrics ? backupMetrics(archiver, Date.now()) : 'GET /metrics\n');
   });
   await new Promise<void>((resolve, reject) => {
-    server.once('error', (cause) =>
-      reject(
-        new KvError('UNAVAILABLE', `cannot listen on ${hostPort}: ${cause.message}`, {
-          cause,
-          details: { reason: 'listenFailed' },
-        }),
-      ),
-    );
+    server.once('error', (cause) => reject(listenFailed(hostPort, cause)));
     server.listen(Number(hostPort.slice(at + 1)), hostPort.slice(0, at).replace(/^\[|\]$/g, ''), resolve);
   });
   const bound = server.address();

@@ -75,7 +75,7 @@ function keyTooLarge(sizeBytes: number, limitBytes: number): KvError {
 /** Up to this length, a loop is faster than the native encoder. */
 const MAX_LOOP_UNITS = 40;
 
-/** Writes a text behind the key-space byte. Returns false if it is not ASCII. */
+/** Writes a string after the key-space byte. Returns false if the string is not ASCII. */
 function writeAscii(text: string, target: Uint8Array): boolean {
   for (let at = 0; at < text.length; at++) {
     const unit = text.charCodeAt(at);

@@ -1,6 +1,6 @@
 /** Byte streams over TCP (node:net). */
 import { connect, createServer, Socket } from 'node:net';
-import { KvError } from '../errors.ts';
+import { KvError, listenFailed } from '../errors.ts';
 import type { ByteStream, ListenEvents, StreamListener } from './byte_stream.ts';
 
 /**
@@ -25,12 +25,7 @@ export function listenTcp(address: string, events: ListenEvents): Promise<Stream
   const server = createServer(SOCKET_OPTIONS, (socket) => events.accept(socket));
   return new Promise((resolve, reject) => {
     server.once('error', (cause) => {
-      reject(
-        new KvError('UNAVAILABLE', `cannot listen on ${address}: ${cause.message}`, {
-          cause,
-          details: { reason: 'listenFailed' },
-        }),
-      );
+      reject(listenFailed(address, cause));
     });
     server.listen(port, host, () => {
       server.removeAllListeners('error');

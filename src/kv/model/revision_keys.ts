@@ -5,7 +5,7 @@
 import type { Operation, PutOp, TxnBody } from './command.ts';
 
 /** The length of `Number.MAX_SAFE_INTEGER`. */
-export const REVISION_DIGITS = 16;
+const REVISION_DIGITS = 16;
 
 export function revisionSuffix(revision: number): string {
   return String(revision).padStart(REVISION_DIGITS, '0');

@@ -27,7 +27,7 @@ export interface KeyExpiryOptions {
 
 /** The keys that expired while an embedded store was closed, and that `open` did not wait for. */
 export interface ExpiryBacklog {
-  /** Resolves when they are deleted. Undefined if there are none. */
+  /** Resolves when the node has deleted those keys, or stops. Undefined if none is left. */
   readonly backlog: Promise<void> | undefined;
   /** Deletes those of the keys that have expired, ahead of the rest. Resolves even if that fails. */
   expireIfDue(keys: readonly Uint8Array[]): Promise<void>;

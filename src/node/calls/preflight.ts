@@ -14,7 +14,7 @@ import type { Replica } from '../replication/replica.ts';
 
 const PAGE = { reverse: false, keysOnly: true, limit: 1_024, maxBytes: 1024 * 1024 };
 
-/** Whether the command deletes more than a page of keys whatever its comparisons say, or may do so. */
+/** Returns true unless each unconditional range delete is known to cover at most one page of keys. */
 export function mayDeleteTooMany(replica: Replica, command: Command): boolean {
   return unconditionalDeletes(command).some(({ key, end }) => {
     const page = readPage(replica, key, end, replica.stateMachine.revision);

@@ -280,7 +280,7 @@ export function writeRange(writer: ByteWriter, request: RangeRequest): void {
   writer.varint(request.maxBytes);
 }
 
-/** @param limitBytes Caps the request's `maxBytes`, and replaces a 0. */
+/** @param limitBytes The largest `maxBytes` to return. A request without a limit gets this one. */
 export function readRange(reader: ByteReader, limitBytes?: number): RangeRequest {
   const options = readReadOptions(reader);
   const flags = reader.u8();

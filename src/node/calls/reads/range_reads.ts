@@ -245,7 +245,7 @@ class Counting {
     return count;
   }
 
-  /** @param firstRecords The range's first records, if a next page may begin behind them. */
+  /** @param firstRecords The range's first records, if a next page may begin after them. */
   end(count: number, firstRecords: readonly StoredRecord[]): void {
     this.#report?.(count);
     this.#report = undefined;

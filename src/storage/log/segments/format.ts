@@ -18,6 +18,7 @@
  * distinguish corruption from a torn tail.
  */
 
+// The log checksums no empty array, so a put can skip the wrapper in storage/crc32.ts.
 import { crc32 } from 'node:zlib';
 import type { Entry } from '../../../raft/types.ts';
 import { bulkCrc32 } from '../../block_checksum.ts';
