@@ -99,6 +99,16 @@ test('open does not wait for many expired keys, and no call sees one of them', (
     assert.is(await afterOpen('readers', async () => undefined, 1), 0);
   }));
 
+test('settles a write that raises the feature level when the store closes meanwhile', () =>
+  inDirectory(async (path) => {
+    const config = { storage: { durability: 'os' } } as const;
+    await (await open({ path, config })).close();
+    const store = await open({ path, config });
+    const code = codeOf(store.put('queue/', 'job', { appendRevision: true }));
+    await store.close();
+    assert.is(await code, 'UNAVAILABLE');
+  }));
+
 test('reads show no key whose time has just come', () =>
   inDirectory(async (path) => {
     await using store = await open({ path });

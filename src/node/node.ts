@@ -454,7 +454,6 @@ export class KvorumNode {
     for (const timer of this.#timers.splice(0)) timer.cancel();
     this.#replica.snapshots.close();
     this.#repair.close();
-    this.#duties.keyExpiry.stop();
     this.#failPendingCalls();
     await Promise.all([this.#replica.transport.close(), this.#checks.start.close()]);
     await Promise.all([this.#diskReserve.idle(), this.#replica.clockCheck.close()]);

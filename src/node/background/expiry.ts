@@ -45,7 +45,6 @@ export class KeyExpiry implements ExpiryBacklog {
   backlog: Promise<void> | undefined;
   readonly #options: KeyExpiryOptions;
   #onFullBatch: (() => void) | undefined;
-  #onStop: (() => void) | undefined;
   #round: Promise<void> | undefined;
   /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
   #expiredBeforeMs = 0;
@@ -75,19 +74,11 @@ export class KeyExpiry implements ExpiryBacklog {
   expireFirstBatch(): Promise<void> {
     return new Promise((resolve) => {
       this.#onFullBatch = resolve;
-      const stopped = new Promise<void>((stop) => {
-        this.#onStop = stop;
-      });
-      this.backlog = Promise.race([this.expireAllDue(), stopped]).then(() => {
+      this.backlog = this.expireAllDue().then(() => {
         this.backlog = undefined;
         resolve();
       });
     });
-  }
-
-  /** Ends the backlog, so that the calls that wait for it find the node closed. */
-  stop(): void {
-    this.#onStop?.();
   }
 
   expireIfDue(keys: readonly Uint8Array[]): Promise<void> {

@@ -27,7 +27,7 @@ import {
   encodeLimits,
 } from '../../wire/commands/entry_codec.ts';
 import type { Health } from '../health.ts';
-import { STOPPING } from '../stop_reason.ts';
+import { STOPPING, type StopReason } from '../stop_reason.ts';
 
 interface Waiter {
   readonly command: Uint8Array;
@@ -72,6 +72,7 @@ export class Proposals {
   readonly #options: ProposalsOptions;
   #queue: Waiter[] = [];
   #queuedBytes = 0;
+  #stopReason: StopReason | undefined;
   /** When the first command since the last `flush` was queued: the clock is read once a turn. */
   #turnMs = 0;
   /** Keyed by log index, oldest first. */
@@ -125,6 +126,8 @@ export class Proposals {
     call?: CallOptions,
     decoded?: Command,
   ): Promise<CommandResult> {
+    // After `close`, nothing would flush or reject a new proposal.
+    if (this.#stopReason !== undefined) return Promise.reject(this.#stopReason(false));
     if (this.pendingBytes + command.length > this.#options.maxPendingBytes && this.pendingBytes > 0) {
       this.failed++;
       return Promise.reject(
@@ -377,6 +380,7 @@ export class Proposals {
 
   /** Rejects all queued and in-flight commands when the node stops. */
   close(reason = STOPPING): void {
+    this.#stopReason = reason;
     this.rejectQueued(reason(false));
     for (const [index, batch] of this.#inFlight) {
       this.#removeBatch(index, batch);
