@@ -10,11 +10,22 @@ import { type BuildOptions, build, type Plugin } from 'esbuild';
 import { filesBelow, type Step } from './step.ts';
 
 const THREADS = ['build/src/storage/tables/jobs/job_worker', 'build/src/api/threads/reader_worker'];
-const ENTRIES = ['index', 'client', 'otel', 'readers'];
+/** The entry points, as paths below src/. Each bundle has the name of its file. */
+const ENTRIES = [
+  ...['index', 'client', 'otel', 'readers'],
+  ...['collections', 'queue', 'limiter', 'mirror'].map((name) => `application/${name}`),
+  ...['level', 'keyv', 'unstorage', 'session', 'express_rate_limit'].map((name) => `adapters/${name}`),
+];
 const COMMAND_FOLDER = 'build/esm/cli';
 
-/** Neither pino nor the NATS library can be bundled into an ES module. Programs bring OpenTelemetry's API. */
-const EXTERNAL = ['pino', '@nats-io/transport-node', '@opentelemetry/api'];
+/** Neither pino nor the NATS library can be bundled into an ES module. Programs bring the optional peers. */
+const EXTERNAL = [
+  'pino',
+  '@nats-io/transport-node',
+  '@opentelemetry/api',
+  'abstract-level',
+  'express-session',
+];
 const OPTIONS = {
   bundle: true,
   platform: 'node',
@@ -101,7 +112,7 @@ export const entryPoints: Step = {
       .filter((path) => !path.startsWith(`${COMMAND_FOLDER}/`)),
   async run() {
     removeOutputs(entryPoints);
-    const entries = ENTRIES.map((entry) => ({ in: `build/src/${entry}.js`, out: entry }));
+    const entries = ENTRIES.map((entry) => ({ in: `build/src/${entry}.js`, out: basename(entry) }));
     // The pino logger is a separate module, so bundlers can drop it and pino when unused.
     const logger = { in: 'build/src/foundation/observability/pino_logger.js', out: 'pino_logger' };
     const imported = await bundle(
@@ -128,7 +139,7 @@ export const entryPoints: Step = {
 };
 
 async function declareCommonJsTypes(entry: string): Promise<void> {
-  const values: Record<string, unknown> = await import(pathToFileURL(`build/esm/${entry}.js`).href);
+  const values: Record<string, unknown> = await import(pathToFileURL(`build/esm/${basename(entry)}.js`).href);
   const source = `'../src/${entry}.js' with { 'resolution-mode': 'import' }`;
   const declared = Object.entries(values).flatMap(([name, value]) => [
     `export declare const ${name}: typeof module.${name};`,
@@ -136,7 +147,7 @@ async function declareCommonJsTypes(entry: string): Promise<void> {
     ...(/^class\b/.test(String(value)) ? [`export type ${name} = module.${name};`] : []),
   ]);
   const lines = [`import type * as module from ${source};`, `export type * from ${source};`, ...declared];
-  writeFileSync(`build/commonjs/${entry}.d.cts`, `${lines.join('\n')}\n`);
+  writeFileSync(`build/commonjs/${basename(entry)}.d.cts`, `${lines.join('\n')}\n`);
 }
 
 /**

@@ -5,10 +5,9 @@
 
 export { jsonCodec, stringCodec } from './client/codecs.ts';
 export type { ConnectOptions, NatsConnectOptions } from './client/connect.ts';
+export { decodeTuple, encodeTuple } from './client/requests/tuples.ts';
 export type { GrantKeys, RoleGrant, RoleInfo, StoreAuth } from './client/types/auth_types.ts';
 export type * from './client/types/lease_types.ts';
-export type * from './client/types/lease_types.ts';
-export type * from './client/types/maintenance_types.ts';
 export type * from './client/types/maintenance_types.ts';
 export type * from './client/types/store_types.ts';
 export { connect } from './connect.ts';

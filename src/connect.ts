@@ -1,10 +1,10 @@
 /** The public `connect`: opens a store on a cluster, using the real clock, timers and randomness. */
 
 import { type ConnectOptions, connectWith, type NatsConnectOptions } from './client/connect.ts';
-import { type KeyForm, wantsTextKeys } from './client/requests/key_range.ts';
+import { type KeyForm, keyFormOf } from './client/requests/key_range.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { CODEC, FLAG, TIMEOUT } from './client/requests/option_names.ts';
-import type { Codec, Store, Value } from './client/types/store_types.ts';
+import type { AnyKey, Codec, Store, Tuple, Value } from './client/types/store_types.ts';
 import { isNatsName, parseEndpoints } from './foundation/address.ts';
 import { KvError } from './foundation/errors.ts';
 import { ANY_NODE, addressOfNode, natsDialer } from './foundation/nats/client_dial.ts';
@@ -17,7 +17,8 @@ import { closeOnExit } from './wiring/embedded/close_on_exit.ts';
 /** Decoding options: a codec for values, and text keys. */
 type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
 type TextKeys = { readonly keys: 'utf8' };
-type AnyStore<V> = Store<Value, Uint8Array, Uint8Array | string> | Store<V, V, Uint8Array | string>;
+type AnyStore<V> = Store<Value, Uint8Array, AnyKey> | Store<V, V, AnyKey>;
+type TupleKeys = { readonly keys: 'tuple' };
 
 const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>('connect', {
   endpoints: ANY,
@@ -66,8 +67,12 @@ const TLS_OPTIONS = new KnownOptions<TlsOptions>('connect({ tls })', {
 export function connect<V>(
   options: ConnectOptions & TextKeys & { codec: Codec<V> },
 ): Promise<Store<V, V, string>>;
+export function connect<V>(
+  options: ConnectOptions & TupleKeys & { codec: Codec<V> },
+): Promise<Store<V, V, Tuple>>;
 export function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promise<Store<V, V>>;
 export function connect(options: ConnectOptions & TextKeys): Promise<Store<Value, Uint8Array, string>>;
+export function connect(options: ConnectOptions & TupleKeys): Promise<Store<Value, Uint8Array, Tuple>>;
 export function connect(options: ConnectOptions): Promise<Store>;
 export async function connect<V>(
   input: ConnectOptions & DecodingOptions<V> = {},
@@ -75,9 +80,9 @@ export async function connect<V>(
 ): Promise<AnyStore<V>> {
   const options = CONNECT_OPTIONS.check(input, input?.strict, extra);
   const { codec, keys, nats, ...rest } = options;
-  const textKeys = wantsTextKeys({ keys });
+  const withKeyForm = keyFormOf({ keys });
   const store = await (nats === undefined ? connectOverTcp(rest) : connectOverNats(rest, nats));
-  const withKeys = textKeys ? store.withTextKeys() : store;
+  const withKeys = withKeyForm(store);
   return codec === undefined ? withKeys : withKeys.withCodec(codec);
 }
 

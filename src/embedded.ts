@@ -12,11 +12,11 @@ import { ReaderThread } from './api/threads/reader_thread.ts';
 import { tracedChannel } from './client/channel_wrappers.ts';
 import { checkedCodec } from './client/codecs.ts';
 import { withSignalAndTimeout } from './client/requests/call_options.ts';
-import { type KeyForm, storedKeyOf, wantsTextKeys } from './client/requests/key_range.ts';
+import { flatKey, type KeyForm, keyFormOf, storedKeyOf } from './client/requests/key_range.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
-import { CODEC, callOptions, FLAG } from './client/requests/option_names.ts';
+import { CODEC, FLAG, OPTIONS } from './client/requests/option_names.ts';
 import { createStore } from './client/store.ts';
-import type { CallOptions, Codec, Key, Store, Value } from './client/types/store_types.ts';
+import type { AnyKey, Codec, ReadCallOptions, Store, Tuple, Value } from './client/types/store_types.ts';
 import { KvError } from './foundation/errors.ts';
 import type { Logger } from './foundation/observability/logger.ts';
 import { processWarnings } from './foundation/observability/logger.ts';
@@ -58,6 +58,7 @@ export interface OpenOptions extends KeyForm {
   readonly strict?: boolean | undefined;
 }
 type TextKeys = { readonly keys: 'utf8' };
+type TupleKeys = { readonly keys: 'tuple' };
 type AnyOptions = OpenOptions & { readonly codec?: Codec<unknown> | undefined };
 type AnyStore = EmbeddedStore<unknown, unknown, unknown>;
 
@@ -72,17 +73,11 @@ const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
   tracer: ANY,
   strict: FLAG,
 });
-const GET_MANY_OPTIONS = callOptions('getMany');
 
 /** An in-process store with optional reader threads. */
 export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Uint8Array> extends Store<In, Out, K> {
+  /** `getMany` divides its keys among those that are running. Each starts on its first `run`. */
   readonly readers: readonly ReaderThread[];
-  /**
-   * Reads many keys at one revision. Returns the values in input order, with undefined for missing keys. The
-   * work is split among the running reader threads (each starts on its first `run`), or done in this thread
-   * if none is running.
-   */
-  getMany(keys: readonly Key[], options?: CallOptions): Promise<(Out | undefined)[]>;
 }
 
 /**
@@ -93,17 +88,21 @@ export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Uint8Array> ext
 export function open<V>(
   options: OpenOptions & TextKeys & { codec: Codec<V> },
 ): Promise<EmbeddedStore<string, V, V>>;
+export function open<V>(
+  options: OpenOptions & TupleKeys & { codec: Codec<V> },
+): Promise<EmbeddedStore<Tuple, V, V>>;
 export function open<V>(options: OpenOptions & { codec: Codec<V> }): Promise<EmbeddedStore<Uint8Array, V, V>>;
 export function open(options: OpenOptions & TextKeys): Promise<EmbeddedStore<string>>;
+export function open(options: OpenOptions & TupleKeys): Promise<EmbeddedStore<Tuple>>;
 export function open(options: OpenOptions): Promise<EmbeddedStore>;
 export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
   const options = OPEN_OPTIONS.check(input, input?.strict, extra);
-  const textKeys = wantsTextKeys(options);
   // The store's background timers do not keep the process alive, so hold it open during startup.
-  return keepProcessAlive(() => openEmbedded(options, textKeys));
+  return keepProcessAlive(() => openEmbedded(options));
 }
 
-async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<AnyStore> {
+async function openEmbedded(options: AnyOptions): Promise<AnyStore> {
+  const withKeyForm = keyFormOf(options);
   const { codec, strict } = options;
   const path = pathOf(options);
   const ports = unrefPorts();
@@ -171,24 +170,23 @@ async function openEmbedded(options: AnyOptions, textKeys: boolean): Promise<Any
     close: () => store.close(),
   });
   const threads = readers?.threads ?? [];
-  const withKeys = textKeys ? store.withTextKeys() : store;
-  return Object.assign(codec === undefined ? withKeys : withKeys.withCodec(codec), {
+  const withKeys = withKeyForm(store);
+  const view: Store<unknown, unknown, unknown> = codec === undefined ? withKeys : withKeys.withCodec(codec);
+  const getManyHere = view.getMany.bind(view);
+  return Object.assign(view, {
     readers: threads,
-    async getMany(keys: readonly Key[], input: CallOptions = {}, extra?: unknown): Promise<unknown[]> {
-      if (!Array.isArray(keys)) throw new KvError('INVALID_ARGUMENT', 'getMany takes an array of keys');
-      const call = GET_MANY_OPTIONS.check(input, strict, extra);
-      const backlog = node.expiryBacklog;
-      if (backlog !== undefined) await withSignalAndTimeout(call, false, callPorts.timers, () => backlog);
-      const { revision } = node.service.status();
+    async getMany(keys: readonly AnyKey[], input: ReadCallOptions = {}, extra?: unknown): Promise<unknown[]> {
+      const call = OPTIONS.getMany.check(input, strict, extra);
       const running = threads.filter((reader) => reader.running);
+      const isLatest = call.revision === undefined && call.atTimeMs === undefined;
+      if (running.length === 0 || !isLatest || !Array.isArray(keys)) return getManyHere(keys, call);
+      const { revision } = node.service.status();
       const values = await withSignalAndTimeout(call, false, callPorts.timers, () =>
-        getMany(keys, revision, running, (key) => store.get(key, { revision })),
+        getMany(keys.map(flatKey), revision, running, (key) => store.get(key, { revision })),
       );
       if (codec === undefined) return values;
       const { decode } = checkedCodec(codec);
-      return values.map(
-        (bytes, i) => bytes && decode(bytes, storedKeyOf(keys[i]!, config.limits.maxKeyBytes)),
-      );
+      return values.map((bytes, i) => bytes && decode(bytes, storedKeyOf(keys[i]!, config.limits)));
     },
   });
 }

@@ -5,7 +5,7 @@
  * are consumed.
  */
 import { KvError } from '../foundation/errors.ts';
-import type { KvEvent } from '../kv/model/command.ts';
+import type { Timers } from '../foundation/ports.ts';
 import type { CallOptions, Service, WatchHandle, WatchSink } from '../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
@@ -19,10 +19,13 @@ export async function* watchBatches(
   options: CallOptions,
   signal: AbortSignal | undefined,
   queue: BatchQueue = new BatchQueue(),
+  timers?: Timers,
 ): AsyncGenerator<WatchBatch, void, undefined> {
   const abort = (): void => queue.fail(new KvError('CANCELLED', 'the watch was cancelled'));
   signal?.addEventListener('abort', abort, { once: true });
   let handle: WatchHandle | undefined;
+  const { progressMs } = request;
+  const asking = progressMs === undefined ? undefined : timers?.every(progressMs, () => handle?.progress());
   try {
     if (signal?.aborted) abort();
     handle = await service.watch(request, queue, options);
@@ -33,6 +36,7 @@ export async function* watchBatches(
     }
   } finally {
     signal?.removeEventListener('abort', abort);
+    asking?.cancel();
     handle?.cancel();
   }
 }
@@ -75,16 +79,4 @@ export class BatchQueue implements WatchSink {
       this.#wake = undefined;
     }
   }
-}
-
-/** Splits a batch into one batch per revision. A batch without events is returned unchanged. */
-export function splitByRevision(batch: WatchBatch): readonly WatchBatch[] {
-  const revisions: { readonly revision: number; readonly events: KvEvent[] }[] = [];
-  for (const event of batch.events) {
-    const revision = event.record.modRevision;
-    const last = revisions.at(-1);
-    if (last?.revision === revision) last.events.push(event);
-    else revisions.push({ revision, events: [event] });
-  }
-  return revisions.length === 0 ? [batch] : revisions;
 }

@@ -173,7 +173,7 @@ export class AuthAdmin implements StoreAuth {
       throw new KvError('INVALID_ARGUMENT', "a grant names its keys; all keys are { prefix: '' }");
     // `role` reports a grant without an upper bound with an empty end.
     const isUnbounded = keys.permission !== undefined && keys.key !== undefined && keys.end?.length === 0;
-    const range = keysOf(isUnbounded ? { start: keys.key } : keys, this.#maxKeyBytes);
+    const range = keysOf(isUnbounded ? { start: keys.key } : keys, { maxKeyBytes: this.#maxKeyBytes });
     if (range === undefined)
       throw new KvError('INVALID_AUTH_MANAGEMENT', 'the range of the grant holds no key');
     return range;

@@ -13,7 +13,7 @@ import type {
   StoreAlarm,
   StoreMaintenance,
 } from './types/maintenance_types.ts';
-import type { Key } from './types/store_types.ts';
+import type { AnyKey } from './types/store_types.ts';
 
 const NO_OPTIONS: ChannelOptions = {};
 
@@ -72,7 +72,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
   }
 
   async setQuota(
-    prefix: Key,
+    prefix: AnyKey,
     settings: QuotaSettings,
     options: ChannelOptions = NO_OPTIONS,
   ): Promise<number> {
@@ -82,7 +82,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
     return this.#call('quotas.set', [storedPrefixOf(prefix), limits], options);
   }
 
-  async removeQuota(prefix: Key, options: ChannelOptions = NO_OPTIONS): Promise<number> {
+  async removeQuota(prefix: AnyKey, options: ChannelOptions = NO_OPTIONS): Promise<number> {
     return this.#call('quotas.remove', [storedPrefixOf(prefix)], options);
   }
 }

@@ -17,6 +17,7 @@ import {
 } from '../wire/commands/command_codec.ts';
 import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_range.ts';
+import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { Channel } from './types/channel.ts';
@@ -43,7 +44,21 @@ interface PutBuffer {
   decoded: Command | undefined;
 }
 
-export class StoreCore {
+/** The default of a call's options, which needs no check. */
+export const NO_OPTIONS: CallOptions = {};
+
+/** What reads need: a store's core, or an attempt of a transaction. */
+export interface ReadSource {
+  readonly channel: Pick<Channel, 'get' | 'scan' | 'range'>;
+  readonly seenRevision: number;
+  observeRevision(revision: number): void;
+  /** @throws KvError CLOSED */
+  checkOpen(): void;
+  /** @throws KvError CLOSED, INVALID_ARGUMENT */
+  checked<O extends object>(known: KnownOptions, options: O, extra: unknown): O;
+}
+
+export class StoreCore implements ReadSource {
   readonly channel: Channel;
   readonly limits: StoreLimits;
   /** The highest revision seen in any response. */
@@ -70,6 +85,12 @@ export class StoreCore {
   /** @throws KvError CLOSED */
   checkOpen(): void {
     if (this.closing !== undefined) throw new KvError('CLOSED', 'the store was closed');
+  }
+
+  checked<O extends object>(known: KnownOptions, options: O, extra: unknown): O {
+    this.checkOpen();
+    if (options === NO_OPTIONS && extra === undefined) return options;
+    return known.check(options, this.limits.strict, extra);
   }
 
   observeRevision(revision: number): void {

@@ -10,23 +10,31 @@
 import { KvError } from '../foundation/errors.ts';
 import { keyAfter, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
 import type { KvEvent } from '../kv/model/command.ts';
-import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
-import { keysOf } from './requests/key_range.ts';
-import { checkRevision } from './requests/operations.ts';
+import type { ScanPageRequest, ScanPageResponse, WatchBatch } from '../wire/messages/messages.ts';
+import { splitByRevision } from '../wire/messages/watch_revisions.ts';
+import { type KeyScope, keysOf } from './requests/key_range.ts';
+import { checkRevision, type EntryCodec, entryOf } from './requests/operations.ts';
 import { readOptionsOf, type ScanPlan, scanPlan } from './requests/ranges.ts';
-import type { StoreCore } from './store_core.ts';
-import type { ScanOptions, WatchOptions } from './types/store_types.ts';
+import type { ReadSource, StoreCore } from './store_core.ts';
+import type {
+  RevisionUpdate,
+  RevisionWatchOptions,
+  ScanOptions,
+  WatchEvent,
+  WatchOptions,
+} from './types/store_types.ts';
 
-const PAGE_RECORDS = 1_000;
-const PAGE_BYTES = 1024 * 1024;
+export const PAGE_RECORDS = 1_000;
+export const PAGE_BYTES = 1024 * 1024;
 
 export function scanEntries<T>(
-  core: StoreCore,
+  core: ReadSource,
+  scope: KeyScope,
   options: ScanOptions,
   convert: (record: StoredRecord) => T,
 ): AsyncGenerator<T, void, undefined> {
   // Copy the keys now: the caller may reuse their buffers before it iterates.
-  const plan = scanPlan(options, core.limits.maxKeyBytes);
+  const plan = scanPlan(options, scope);
   return new PageItems(scanPages(core, plan, options), (record) => {
     core.checkOpen();
     return convert(record);
@@ -34,7 +42,7 @@ export function scanEntries<T>(
 }
 
 async function* scanPages(
-  core: StoreCore,
+  core: ReadSource,
   plan: ScanPlan,
   options: ScanOptions,
 ): AsyncGenerator<readonly StoredRecord[], void, undefined> {
@@ -77,7 +85,7 @@ async function* scanPages(
 /**
  * Pins later pages to the first page's revision, so any node that has applied that revision can serve them.
  */
-function nextPageRequest(
+export function nextPageRequest(
   request: ScanPageRequest,
   page: ScanPageResponse,
   last: Uint8Array,
@@ -97,39 +105,133 @@ export function streamSignal(core: StoreCore, signal?: AbortSignal): AbortSignal
 /** @throws KvError CLOSED, INVALID_ARGUMENT */
 export function watchEvents<T>(
   core: StoreCore,
+  scope: KeyScope,
   options: WatchOptions,
   convert: (event: KvEvent) => T,
 ): AsyncGenerator<T, void, undefined> {
+  const { signal, batches } = openWatch(core, scope, options);
+  return (async function* () {
+    for await (const { events } of batches()) {
+      for (const event of events) {
+        if (signal.aborted) return;
+        yield convert(event);
+      }
+    }
+  })();
+}
+
+/** @throws KvError CLOSED, INVALID_ARGUMENT */
+export function watchRevisions<V, K>(
+  core: StoreCore,
+  scope: KeyScope,
+  options: RevisionWatchOptions,
+  form: EntryCodec<never, V, K>,
+): AsyncGenerator<RevisionUpdate<V, K>, void, undefined> {
+  if (options.withState && options.fromRevision !== undefined)
+    throw new KvError('INVALID_ARGUMENT', 'withState starts at the current revision: remove fromRevision');
+  const { signal, batches, statePages } = openWatch(core, scope, options);
+  return (async function* () {
+    let delivered = 0;
+    for await (const { revision, records, more } of options.withState ? statePages() : []) {
+      delivered = revision;
+      yield { type: 'state', revision, entries: records.map((record) => entryOf(record, form)), more };
+    }
+    for await (const batch of batches(delivered)) {
+      for (const { revision, events } of splitByRevision(batch)) {
+        if (signal.aborted) return;
+        if (events.length === 0) continue;
+        delivered = revision;
+        yield { type: 'changes', revision, events: events.map((event) => watchEventOf(event, form)) };
+      }
+      if (options.progressMs === undefined || batch.revision <= delivered || signal.aborted) continue;
+      delivered = batch.revision;
+      yield { type: 'progress', revision: delivered };
+    }
+  })();
+}
+
+export function watchEventOf<V, K>(
+  { type, record, previous }: KvEvent,
+  form: EntryCodec<never, V, K>,
+): WatchEvent<V, K> {
+  return {
+    type,
+    key: form.key(record.key),
+    value: type === 'put' ? form.decode(record.value, record.key) : undefined,
+    revision: record.modRevision,
+    createRevision: record.createRevision,
+    version: record.version,
+    previous: previous === undefined ? undefined : entryOf(previous, form),
+  };
+}
+
+interface OpenWatch {
+  readonly signal: AbortSignal;
+  /** Yields the watched keys at one revision. */
+  statePages(): AsyncGenerator<ScanPageResponse, void, undefined>;
+  /** @param stateRevision The revision of the state pages, if they were read. */
+  batches(stateRevision?: number): AsyncGenerator<WatchBatch, void, undefined>;
+}
+
+/** Validates a watch and fixes the revision at which it starts. */
+function openWatch(core: StoreCore, scope: KeyScope, options: RevisionWatchOptions): OpenWatch {
   core.checkOpen();
-  const watched = keysOf(options, core.limits.maxKeyBytes);
+  const watched = keysOf(options, scope);
   if (watched === undefined) throw new KvError('INVALID_ARGUMENT', 'the watched range holds no key');
   const { key: start, end = keyAfter(start) } = watched;
-  const request = { start, end, prevKv: options.prevKv ?? false };
+  const request = { start, end, prevKv: options.prevKv ?? false, progressMs: options.progressMs };
   const given = checkRevision(options.fromRevision, 'fromRevision');
   const signal = streamSignal(core, options.signal);
   const call = { signal, timeoutMs: options.timeoutMs };
+  const startsNow = given === 0 && !options.withState;
   // Skip revisions that this store has already seen, which a lagging node would deliver as new.
-  const seen = given === 0 ? core.seenRevision : 0;
-  const atCall = given === 0 ? core.channel.startRevision?.(start, 'eventual', call) : undefined;
+  const seen = startsNow ? core.seenRevision : 0;
+  const atCall = startsNow ? core.channel.startRevision?.(start, 'eventual', call) : undefined;
   // Prevent an unhandled rejection if the watch is never iterated. Otherwise `next()` throws the error.
   if (atCall instanceof Promise) atCall.catch(() => {});
 
-  return (async function* () {
-    try {
-      const revision = atCall instanceof Promise ? await atCall : atCall;
-      if (signal.aborted) return;
-      const fromRevision = revision === undefined ? given : Math.max(revision, seen) + 1;
-      for await (const batch of core.channel.watch({ ...request, fromRevision }, call)) {
-        core.observeRevision(batch.revision);
-        for (const event of batch.events) {
-          if (signal.aborted) return;
-          if (event.record.modRevision > seen) yield convert(event);
+  return {
+    signal,
+    async *statePages() {
+      const bounds = {
+        start,
+        end,
+        reverse: false,
+        keysOnly: false,
+        limit: PAGE_RECORDS,
+        maxBytes: PAGE_BYTES,
+      };
+      let next: ScanPageRequest = { ...bounds, ...readOptionsOf({}, 0) };
+      try {
+        while (!signal.aborted) {
+          const page = await core.channel.scan(next, call);
+          core.observeRevision(page.revision);
+          const last = page.more ? page.records.at(-1) : undefined;
+          if (last !== undefined) next = nextPageRequest(next, page, last.key);
+          yield { ...page, more: last !== undefined };
+          if (last === undefined) return;
         }
+      } catch (error) {
+        if (!signal.aborted) throw error;
       }
-    } catch (error) {
-      if (!signal.aborted) throw error;
-    }
-  })();
+    },
+    async *batches(stateRevision) {
+      try {
+        const revision = stateRevision || (atCall instanceof Promise ? await atCall : atCall);
+        if (signal.aborted) return;
+        const fromRevision = revision === undefined ? given : Math.max(revision, seen) + 1;
+        for await (const batch of core.channel.watch({ ...request, fromRevision }, call)) {
+          core.observeRevision(batch.revision);
+          const isNew = fromRevision > 0 || seen === 0;
+          yield isNew
+            ? batch
+            : { ...batch, events: batch.events.filter(({ record }) => record.modRevision > seen) };
+        }
+      } catch (error) {
+        if (!signal.aborted) throw error;
+      }
+    },
+  };
 }
 
 /**

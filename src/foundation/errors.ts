@@ -80,6 +80,12 @@ export const ERROR_CODES = {
    * from a backup.
    */
   MEMBER_STATE_LOST: [59, false],
+  CONDITION_FAILED: [71, false],
+  CONFLICT: [72, true],
+  UNIQUE_VIOLATION: [73, false],
+  SCHEMA_VIOLATION: [74, false],
+  STALE: [75, true],
+  JOB_LOST: [76, false],
 } as const satisfies Record<string, readonly [number, boolean]>;
 
 export type ErrorCode = keyof typeof ERROR_CODES;

@@ -9,7 +9,7 @@
  * - All checks precede the first write.
  * - Records in results and events are copies.
  */
-import { copyRecord, copyWithoutValue, liveRecord } from '../foundation/record.ts';
+import { copyRecord, copyWithoutValue, keyAfter, liveRecord } from '../foundation/record.ts';
 import type { KeyVersion, KvEngine, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
@@ -458,9 +458,12 @@ class LoadPlanner {
 
   /** Adds the compares and both branches, including nested transactions. */
   private addTxn({ compares, success, failure }: TxnBody, request: MutableLoadRequest): void {
-    for (const { key, end, target } of compares) {
+    for (const { key, end, target, number } of compares) {
       const keysOnly = target !== 'value';
-      if (end === undefined) request.keys.push(key);
+      if (target === 'unchangedSince') {
+        const range = this.latestRange(key, end ?? keyAfter(key), keysOnly);
+        request.ranges.push(range, { ...range, revision: number });
+      } else if (end === undefined) request.keys.push(key);
       else request.ranges.push(this.latestRange(key, end, keysOnly));
     }
     this.addOperations(success, request);

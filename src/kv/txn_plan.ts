@@ -88,6 +88,9 @@ const NO_NESTED: readonly BranchChoice[] = [];
 export function chooseBranches(txn: TxnBody, context: PlanContext): BranchChoice | Refusal {
   let succeeded = true;
   for (const compare of txn.compares) {
+    const refusal =
+      compare.target === 'unchangedSince' ? validateRevision(compare.number, context) : undefined;
+    if (refusal !== undefined) return refusal;
     const holds = compareHolds(compare, context.engine, context.revision, context.scanBudget);
     if (holds === undefined) return tooManyKeys(context.limits);
     if (!holds) {

@@ -377,7 +377,7 @@ test('a prefix names exactly the keys that begin with it, 0xff bytes included', 
   const bytes = fc.uint8Array({ maxLength: 4 }).map((list) => list.map((byte) => (byte > 200 ? 0xff : byte)));
   fc.assert(
     fc.property(bytes, bytes, (prefix, key) => {
-      const range = rangeOf({ prefix }, 16)!;
+      const range = rangeOf({ prefix }, { maxKeyBytes: 16 })!;
       const stored = Uint8Array.of(1, ...key);
       const inside = Buffer.compare(stored, range.start) >= 0 && Buffer.compare(stored, range.end) < 0;
       const begins = key.length >= prefix.length && prefix.every((byte, index) => key[index] === byte);

@@ -79,6 +79,7 @@ const TARGETS = {
 const RELATIONS = { '=': 'EQUAL', '!=': 'NOT_EQUAL', '<': 'LESS', '>': 'GREATER' };
 
 function compareJson(one: Compare): object {
+  if (one.target === 'unchangedSince') throw new Error('etcd has no such comparison');
   const operand = {
     value: { value: base64(one.value) },
     version: { version: `${one.number}` },

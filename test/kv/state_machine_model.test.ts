@@ -217,6 +217,7 @@ function putNames(operation: Operation): string[] {
 }
 
 function matchesCompare(one: Compare, item: Item | undefined): boolean {
+  if (one.target === 'unchangedSince') throw new Error('unchangedSince compares whole ranges');
   if (one.target === 'value' && item === undefined) return false;
   const left = {
     value: item?.value ?? '',

@@ -16,7 +16,16 @@ import { projectRoot, readSources, type SourceFile, sourceFile } from './source_
 
 const product = readSources(['src', 'transports']);
 const everything = readSources(['src', 'transports', 'test', 'bench', 'deploy', 'scripts']);
-const ROOTS = ['src/index.ts', 'src/client.ts', 'src/otel.ts', 'src/sim.ts', 'src/cli/', 'src/sim/'];
+const ROOTS = [
+  'src/index.ts',
+  'src/client.ts',
+  'src/otel.ts',
+  'src/sim.ts',
+  'src/application/',
+  'src/adapters/',
+  'src/cli/',
+  'src/sim/',
+];
 /** Entry points of worker threads. They are loaded by URL, not imported. */
 const WORKERS = ['src/api/threads/reader_worker.ts', 'src/storage/tables/jobs/job_worker.ts'];
 /** Entry points of the development tools. */

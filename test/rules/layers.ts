@@ -286,6 +286,7 @@ export const LAYERS: readonly Layer[] = [
       'src/client/recipes/',
       'src/service/calls.ts',
       'src/kv/model/counters.ts',
+      'src/kv/ranges/range_collector.ts',
       'src/wire/',
       KEYSPACE,
     ],
@@ -296,6 +297,17 @@ export const LAYERS: readonly Layer[] = [
       'src/security/tls/tls_options.ts',
       'src/foundation/observability/tracing/',
     ],
+  },
+  {
+    name: 'application',
+    paths: ['src/application/'],
+    mayImport: [...FOUNDATION, 'src/client/', KEYSPACE],
+  },
+  {
+    name: 'adapters',
+    paths: ['src/adapters/'],
+    mayImport: [...FOUNDATION, 'src/client/', 'src/application/', KEYSPACE],
+    packages: ['abstract-level', 'express-session'],
   },
   {
     name: 'threads',

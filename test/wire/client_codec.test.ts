@@ -43,7 +43,12 @@ import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
-import type { GetRequest, RangeRequest, ScanPageRequest } from '../../src/wire/messages/messages.ts';
+import type {
+  GetRequest,
+  RangeRequest,
+  ScanPageRequest,
+  WatchRequest,
+} from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import { alarms, rangeSelection } from './command_arbitraries.ts';
 
@@ -219,7 +224,7 @@ const cases = [
     write: writePage,
     read: readPage,
   }),
-  define({
+  define<WatchRequest>({
     name: 'watch',
     values: fc.record({
       start: bytes,

@@ -101,7 +101,7 @@ const rangeOp = fc.record({
 });
 const compare: fc.Arbitrary<Compare> = fc
   .record({
-    target: fc.constantFrom('value', 'version', 'createRevision', 'modRevision', 'lease'),
+    target: fc.constantFrom('value', 'version', 'createRevision', 'modRevision', 'lease', 'unchangedSince'),
     result: fc.constantFrom('=', '!=', '>', '<'),
     key: someBytes,
     end: maybeBytes,
@@ -114,6 +114,7 @@ const compare: fc.Arbitrary<Compare> = fc
     value: one.target === 'value' ? one.value : new Uint8Array(0),
     lease: one.target === 'lease' ? one.lease : 0n,
     number: one.target === 'value' || one.target === 'lease' ? 0 : one.number,
+    ...(one.target === 'unchangedSince' && { result: '=' as const, number: one.number || 1 }),
   }));
 /** Generates operation lists with transactions nested a few levels deep. */
 const { operations } = fc.letrec<{ operations: Operation[]; txn: TxnOp }>((tie) => ({

@@ -5,12 +5,12 @@ import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeBatch } from '../../wire/client/client_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
 import type { WatchBatch } from '../../wire/messages/messages.ts';
+import { splitByRevision } from '../../wire/messages/watch_revisions.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import { eventJson } from '../rest/routing/components.ts';
 import { problemOf } from '../rest/routing/problem.ts';
 import { JSON_TYPE } from '../rest/routing/route.ts';
 import type { BatchEncoder } from '../tcp/streams.ts';
-import { splitByRevision } from '../watch_batches.ts';
 
 export type Headers = Readonly<Record<string, string>>;
 

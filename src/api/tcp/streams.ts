@@ -328,6 +328,12 @@ class WatchStream extends ApiStream {
     this.handle.resume();
   }
 
+  /** A grant of nothing asks for a progress notification. */
+  override grant(creditBytes: number): void {
+    super.grant(creditBytes);
+    if (creditBytes === 0) this.handle?.progress();
+  }
+
   private sendQueued(): void {
     while (this.queued.length > 0 && !this.ended && this.mayContinue()) this.send(this.queued.shift()!);
   }

@@ -12,14 +12,14 @@
  * never blocks there.
  */
 import { threadId } from 'node:worker_threads';
-import { checkKey, KeyBuffer } from '../../client/requests/key_range.ts';
+import { checkKey, flatKey, KeyBuffer } from '../../client/requests/key_range.ts';
 import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
 import { checkRevision, checkTtl, checkValue } from '../../client/requests/operations.ts';
 import { SCAN_VIEW, SELECTION, TIMEOUT } from '../../client/requests/option_names.ts';
 import { readArguments, type ScanPlan, scanPlan } from '../../client/requests/ranges.ts';
 import { createStore } from '../../client/store.ts';
 import type {
-  Key,
+  AnyKey,
   KeyEntry,
   KeySelection,
   PutOptions,
@@ -59,8 +59,8 @@ export interface ReaderSnapshot {
    * @throws KvError COMPACTED if the revision has been compacted; CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE,
    * INVALID_ARGUMENT.
    */
-  get(key: Key): Uint8Array | undefined;
-  getEntry(key: Key): KeyEntry | undefined;
+  get(key: AnyKey): Uint8Array | undefined;
+  getEntry(key: AnyKey): KeyEntry | undefined;
   scan(...args: ReaderScanArguments): IterableIterator<KeyEntry>;
 }
 
@@ -118,15 +118,15 @@ export class Reader {
    * otherwise blocks until the store's thread responds.
    * @throws KvError CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE, INVALID_ARGUMENT
    */
-  get(key: Key): Uint8Array | undefined;
-  get(key: Key, options?: object, list?: unknown): Uint8Array | undefined {
+  get(key: AnyKey): Uint8Array | undefined;
+  get(key: AnyKey, options?: object, list?: unknown): Uint8Array | undefined {
     this.#checkNoOptions(options, list);
     return this.#read(key, 0, copyOfValue, valueOfRecord);
   }
 
   /** Like `get`, but also returns the key's metadata. */
-  getEntry(key: Key): KeyEntry | undefined;
-  getEntry(key: Key, options?: object, list?: unknown): KeyEntry | undefined {
+  getEntry(key: AnyKey): KeyEntry | undefined;
+  getEntry(key: AnyKey, options?: object, list?: unknown): KeyEntry | undefined {
     this.#checkNoOptions(options, list);
     return this.#read(key, 0, entryOfMemtable, entryOfRecord);
   }
@@ -171,14 +171,14 @@ export class Reader {
    * @throws KvError, with the same codes as `Store.put`.
    */
   put(
-    ...args: [key: Key, value: Value, options?: PutOptions | undefined]
+    ...args: [key: AnyKey, value: Value, options?: PutOptions | undefined]
   ): Promise<{ readonly revision: number }> {
     return this.store.put(...args);
   }
 
   /** Like `put`, but blocks until the write completes. */
   putSync(
-    key: Key,
+    key: AnyKey,
     value: Value,
     input: ReaderPutOptions = {},
     extra?: never,
@@ -186,15 +186,16 @@ export class Reader {
     const { limits } = this.#handle;
     const options = PUT_OPTIONS.check(input, limits.strict, extra);
     this.#checkOpen();
-    checkKey(key, limits.maxKeyBytes);
+    const flat = flatKey(key);
+    checkKey(flat, limits.maxKeyBytes);
     checkValue(value, limits.maxValueBytes);
-    const command = encodePut(key, value, checkTtl(options.ttlMs), 0, 0, 0);
+    const command = encodePut(flat, value, checkTtl(options.ttlMs), 0, 0, 0);
     return { revision: this.#writeSync(command, options.timeoutMs).revision };
   }
 
   /** Deletes a key and blocks until the write completes. */
   deleteSync(
-    key: Key,
+    key: AnyKey,
     input: { readonly timeoutMs?: number | undefined } = {},
     extra?: never,
   ): { readonly revision: number; readonly deleted: boolean } {
@@ -251,7 +252,7 @@ export class Reader {
 
   /** A `revision` of 0 reads the latest revision. */
   #read<T>(
-    key: Key,
+    key: AnyKey,
     revision: number,
     fromMemtable: (memtable: MemtableReads, handle: number, stored: Uint8Array) => T,
     fromRecord: (record: StoredRecord) => T,
@@ -325,7 +326,7 @@ export class Reader {
   }
 
   /** Returns the key's stored encoding, valid until the next call. */
-  #storedKey(key: Key): Uint8Array {
+  #storedKey(key: AnyKey): Uint8Array {
     return this.#keyBuffer.storedKey(key, this.#handle.limits.maxKeyBytes);
   }
 }
@@ -367,8 +368,8 @@ function withCopiedKey(record: StoredRecord): StoredRecord {
 
 export interface ReaderScanOptions extends KeySelection, ScanView {}
 type ReaderScanArguments =
-  | [options?: ReaderScanOptions | Key | undefined]
-  | [prefix: Key, options: Omit<ReaderScanOptions, 'key' | 'prefix'>];
+  | [options?: ReaderScanOptions | AnyKey | undefined]
+  | [prefix: AnyKey, options: Omit<ReaderScanOptions, 'key' | 'prefix'>];
 
 const SCAN_OPTIONS = new KnownOptions<ReaderScanOptions>("a reader's scan", { ...SELECTION, ...SCAN_VIEW });
 const PAGE_RECORDS = 500;
@@ -404,7 +405,7 @@ function scanPages(
   revision: () => number,
 ): IterableIterator<KeyEntry> {
   const options = readArguments<ReaderScanOptions>(SCAN_OPTIONS, args, limits.strict);
-  return iterateEntries(client, limits.requestTimeoutMs, scanPlan(options, limits.maxKeyBytes), revision);
+  return iterateEntries(client, limits.requestTimeoutMs, scanPlan(options, limits), revision);
 }
 
 function* iterateEntries(

@@ -163,6 +163,15 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
       'A batch or transaction is larger than `limits.maxCommandBytes`, or an answer than `node.maxRangeBytes`.',
     help: 'Use several calls, or `scan`, which has no bound.',
   },
+  CONDITION_FAILED: { means: 'The `ifAbsent` or `ifRevision` of a write did not hold. Nothing was written.' },
+  CONFLICT: {
+    means: 'Other writes changed what a transaction read, in each of its attempts. Nothing was written.',
+    help: 'Read fewer keys, or raise `maxAttempts`.',
+  },
+  UNIQUE_VIOLATION: { means: 'Another record of the collection has this value in a unique index.' },
+  SCHEMA_VIOLATION: { means: "A value does not match the collection's schema." },
+  STALE: { means: 'A local copy was last confirmed to be current more than `maxStaleMs` ago.' },
+  JOB_LOST: { means: 'The job was claimed again after its visibility timeout, or is already finished.' },
   DUPLICATE_KEY: { means: 'A batch or transaction writes one key twice.' },
   COMPACTED: {
     means: 'That revision is no longer kept.',

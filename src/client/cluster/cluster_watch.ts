@@ -53,7 +53,8 @@ async function* receiveBatches(
   request: WatchRequest,
   options: ChannelOptions,
 ): AsyncGenerator<WatchBatch, void, undefined> {
-  const { clock, random } = cluster.ports;
+  const { clock, random, timers } = cluster.ports;
+  const { progressMs } = request;
   const { signal } = options;
   let fromRevision = request.fromRevision;
   const grantBytes = cluster.watchWindowBytes * GRANT_FRACTION;
@@ -71,6 +72,9 @@ async function* receiveBatches(
       stream.wake();
     };
     signal?.addEventListener('abort', stop, { once: true });
+    // A grant of nothing asks for progress. Earlier releases ignore it, and report progress every 5 s.
+    const asking =
+      progressMs === undefined ? undefined : timers.every(progressMs, () => connection.grant(requestId, 0));
     let ungrantedBytes = 0;
     try {
       for (;;) {
@@ -93,6 +97,7 @@ async function* receiveBatches(
         if (signal?.aborted) return;
       }
     } finally {
+      asking?.cancel();
       signal?.removeEventListener('abort', stop);
       connection.cancel(requestId);
     }

@@ -54,7 +54,7 @@ const NO_OPTIONS: CallOptions = {};
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
 function queueForName(name: Key, { maxKeyBytes }: StoreLimits): LockQueue {
-  return queueOf(userKey(storedKeyOf(name, maxKeyBytes - ENTRY_SUFFIX_BYTES)));
+  return queueOf(userKey(storedKeyOf(name, { maxKeyBytes: maxKeyBytes - ENTRY_SUFFIX_BYTES })));
 }
 
 export async function acquireLock(

@@ -12,12 +12,13 @@ const MAX_BACKOFF_MS = 500;
  * early if the signal aborts.
  * @throws the error itself if it is not retryable
  */
-export function backoffOrThrow(
-  error: unknown,
-  signal: AbortSignal,
-  { random, timers }: Ports,
-): Promise<void> {
+export function backoffOrThrow(error: unknown, signal: AbortSignal, ports: Ports): Promise<void> {
   if (!(error instanceof KvError && error.retryable)) return Promise.reject(error);
+  return pause(ports, MIN_BACKOFF_MS + (MAX_BACKOFF_MS - MIN_BACKOFF_MS) * ports.random.next(), signal);
+}
+
+/** Resolves after a delay, or earlier if the signal aborts. */
+export function pause({ timers }: Ports, delayMs: number, signal: AbortSignal): Promise<void> {
   return new Promise<void>((resolve) => {
     if (signal.aborted) {
       resolve();
@@ -28,7 +29,7 @@ export function backoffOrThrow(
       signal.removeEventListener('abort', end);
       resolve();
     };
-    const timer = timers.after(MIN_BACKOFF_MS + (MAX_BACKOFF_MS - MIN_BACKOFF_MS) * random.next(), end);
+    const timer = timers.after(delayMs, end);
     signal.addEventListener('abort', end, { once: true });
   });
 }

@@ -1,15 +1,16 @@
 /**
- * Converts callers' keys and bounds to stored keys and half-open ranges, and stored keys back to strings for
- * stores opened with `keys: 'utf8'`.
+ * Converts callers' keys and bounds to stored keys and half-open ranges, and stored keys back to strings or
+ * tuples.
  *
  * Invariants:
- * - Results lie within the user key space and the size limits. Invalid input throws a descriptive KvError.
+ * - Results lie within the scope and its size limit. Invalid input throws a descriptive KvError.
  * - An empty range is `undefined`.
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter } from '../../foundation/record.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
-import type { Key, KeyBounds, KeySelection } from '../types/store_types.ts';
+import type { AnyKey, Key, KeyBounds, KeySelection, Store, Value } from '../types/store_types.ts';
+import { decodeTuple, encodeTuple, isTuple, type Tuple, tupleText } from './tuples.ts';
 
 export interface StoredRange {
   readonly start: Uint8Array;
@@ -21,23 +22,49 @@ export interface SelectedKeys {
   readonly end: Uint8Array | undefined;
 }
 
+/** The keys that a store or a view can reach. */
+export interface KeyScope {
+  readonly maxKeyBytes: number;
+  /** Set in a view below a prefix. `start` is the stored prefix, which is not itself a key of the view. */
+  readonly below?: StoredRange | undefined;
+}
+
 /**
- * Returns a key's stored form: the key-space byte followed by the key, with strings encoded as UTF-8.
+ * Returns a key's stored form: the key-space byte, the view's prefix, and the encoded key.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
-export function storedKeyOf(key: Key, maxKeyBytes: number): Uint8Array {
-  checkKey(key, maxKeyBytes);
-  return withSpaceByte(key);
+export function storedKeyOf(input: AnyKey, scope: KeyScope): Uint8Array {
+  const key = flatKey(input);
+  checkKey(key, scope.maxKeyBytes);
+  if (scope.below === undefined) return withSpaceByte(key);
+  const stored = boundAt(key, scope);
+  if (compareKeys(stored, scope.below.end) < 0) return stored;
+  throw new KvError('INVALID_ARGUMENT', 'a key below a tuple prefix cannot begin with the byte 0xff');
 }
 
 /**
  * Returns the stored form of a possibly empty prefix. The node checks its length.
  * @throws KvError INVALID_ARGUMENT
  */
-export function storedPrefixOf(prefix: Key): Uint8Array {
-  checkBound(prefix, Number.MAX_SAFE_INTEGER);
-  return withSpaceByte(prefix);
+export function storedPrefixOf(prefix: AnyKey): Uint8Array {
+  return boundAt(prefix, { maxKeyBytes: Number.MAX_SAFE_INTEGER });
 }
+
+/** Encodes a tuple, and returns any other key unchanged. */
+export const flatKey = (key: AnyKey): Key => (isTuple(key) ? encodeTuple(key) : key);
+
+/**
+ * Returns the stored prefix, and the end of the keys that have it.
+ * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
+ */
+export function prefixRange(prefix: AnyKey, scope: KeyScope): StoredRange {
+  const start = boundAt(prefix, scope);
+  // The key-space byte is never 0xff, so an all-0xff prefix ends at the end of the user space.
+  const end = isTuple(prefix) ? Buffer.concat([start, AFTER_TUPLES]) : (prefixEnd(start) ?? USER_SPACE_END);
+  return { start, end: scope.below === undefined ? end : earlier(end, scope.below.end) };
+}
+
+const AFTER_TUPLES = Uint8Array.of(0xff);
 
 /** @throws KvError INVALID_ARGUMENT (empty key or wrong type), KEY_TOO_LARGE */
 export function checkKey(key: Key, maxKeyBytes: number): void {
@@ -61,7 +88,7 @@ function checkBound(key: Key, maxKeyBytes: number): number {
   } else if (key instanceof Uint8Array) {
     if (key.length > maxKeyBytes) throw keyTooLarge(key.length, maxKeyBytes);
   } else {
-    throw new KvError('INVALID_ARGUMENT', `a key is a string or a Uint8Array, not ${typeof key}`);
+    throw new KvError('INVALID_ARGUMENT', `a key is a string, a Uint8Array or a tuple, not ${typeof key}`);
   }
   return key.length;
 }
@@ -112,9 +139,13 @@ export function hasSelection(selection: KeySelection): boolean {
 }
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
-function boundAt(bound: Key, maxKeyBytes: number): Uint8Array {
+function boundAt(input: AnyKey, { maxKeyBytes, below }: KeyScope): Uint8Array {
+  const bound = flatKey(input);
   checkBound(bound, maxKeyBytes);
-  return withSpaceByte(bound);
+  if (below === undefined) return withSpaceByte(bound);
+  const stored = Buffer.concat([below.start, typeof bound === 'string' ? Buffer.from(bound) : bound]);
+  if (stored.length > maxKeyBytes + 1) throw keyTooLarge(stored.length - 1, maxKeyBytes);
+  return stored;
 }
 
 const later = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) > 0 ? a : b);
@@ -124,20 +155,21 @@ const earlier = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b)
  * Intersects all bounds into one range of stored keys. Returns undefined if the range is empty.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
-export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | undefined {
-  let start = USER_SPACE_START;
-  let end = USER_SPACE_END;
+export function rangeOf(bounds: KeyBounds, scope: KeyScope): StoredRange | undefined {
+  let start = scope.below === undefined ? USER_SPACE_START : keyAfter(scope.below.start);
+  let end = scope.below?.end ?? USER_SPACE_END;
   if (bounds.prefix !== undefined) {
-    start = boundAt(bounds.prefix, maxKeyBytes);
-    // The key-space byte is never 0xff, so an all-0xff prefix ends at the end of the user space.
-    end = prefixEnd(start) ?? USER_SPACE_END;
+    const range = prefixRange(bounds.prefix, scope);
+    // As in Deno KV, a tuple prefix selects only longer tuples.
+    start = later(isTuple(bounds.prefix) ? keyAfter(range.start) : range.start, start);
+    end = range.end;
   }
-  if (bounds.start !== undefined) start = later(boundAt(bounds.start, maxKeyBytes), start);
-  if (bounds.end !== undefined) end = earlier(boundAt(bounds.end, maxKeyBytes), end);
-  if (bounds.gte !== undefined) start = later(boundAt(bounds.gte, maxKeyBytes), start);
-  if (bounds.gt !== undefined) start = later(keyAfter(boundAt(bounds.gt, maxKeyBytes)), start);
-  if (bounds.lt !== undefined) end = earlier(boundAt(bounds.lt, maxKeyBytes), end);
-  if (bounds.lte !== undefined) end = earlier(keyAfter(boundAt(bounds.lte, maxKeyBytes)), end);
+  if (bounds.start !== undefined) start = later(boundAt(bounds.start, scope), start);
+  if (bounds.end !== undefined) end = earlier(boundAt(bounds.end, scope), end);
+  if (bounds.gte !== undefined) start = later(boundAt(bounds.gte, scope), start);
+  if (bounds.gt !== undefined) start = later(keyAfter(boundAt(bounds.gt, scope)), start);
+  if (bounds.lt !== undefined) end = earlier(boundAt(bounds.lt, scope), end);
+  if (bounds.lte !== undefined) end = earlier(keyAfter(boundAt(bounds.lte, scope)), end);
   return compareKeys(start, end) < 0 ? { start, end } : undefined;
 }
 
@@ -145,25 +177,25 @@ export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | u
  * Resolves a selection to a single key (no `end`) or a range. Returns undefined for an empty range.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
-export function keysOf(selection: KeySelection, maxKeyBytes: number): SelectedKeys | undefined {
+export function keysOf(selection: KeySelection, scope: KeyScope): SelectedKeys | undefined {
   const { key, end } = selection;
   if (key === undefined) {
-    const range = rangeOf(selection, maxKeyBytes);
+    const range = rangeOf(selection, scope);
     return range === undefined ? undefined : { key: range.start, end: range.end };
   }
   const other = BOUNDS.find((name) => name !== 'end' && selection[name] !== undefined);
   if (other !== undefined)
     throw new KvError('INVALID_ARGUMENT', `either a key is named, or a range: remove key or ${other}`);
-  if (end === undefined) return { key: storedKeyOf(key, maxKeyBytes), end: undefined };
-  const range = keysOf({ start: key, end }, maxKeyBytes);
+  if (end === undefined) return { key: storedKeyOf(key, scope), end: undefined };
+  const range = keysOf({ start: key, end }, scope);
   if (range !== undefined) return range;
   // etcd gives an end of '' or '\0' a special meaning, which an empty answer would hide.
   throw new KvError('INVALID_ARGUMENT', 'the range from key to end is empty; { start } has no upper bound');
 }
 
 /** Like `keysOf`, but a single key becomes a range. */
-export function selectedRange(selection: KeySelection, maxKeyBytes: number): StoredRange | undefined {
-  const keys = keysOf(selection, maxKeyBytes);
+export function selectedRange(selection: KeySelection, scope: KeyScope): StoredRange | undefined {
+  const keys = keysOf(selection, scope);
   return keys === undefined ? undefined : { start: keys.key, end: keys.end ?? keyAfter(keys.key) };
 }
 
@@ -184,10 +216,11 @@ export class KeyBuffer {
   }
 
   /** Like `storedKeyOf`, but the next call overwrites the result, unless `detach` comes first. */
-  storedKey(key: Key, maxKeyBytes: number): Uint8Array {
+  storedKey(input: AnyKey, maxKeyBytes: number): Uint8Array {
+    const key = flatKey(input);
     checkKey(key, maxKeyBytes);
     let { length } = key;
-    if (length > MAX_KEY_UNITS) return storedKeyOf(key, maxKeyBytes);
+    if (length > MAX_KEY_UNITS) return withSpaceByte(key);
     const bytes = this.#bytes;
     if (typeof key !== 'string') bytes.set(key, 1);
     else if (length > MAX_LOOP_UNITS || !writeAscii(key, bytes))
@@ -198,8 +231,8 @@ export class KeyBuffer {
 }
 
 export interface KeyForm {
-  /** Set to `'utf8'` to receive keys as strings. By default they are bytes. */
-  readonly keys?: 'utf8' | undefined;
+  /** Set to `'utf8'` to receive keys as strings, or to `'tuple'` for tuples. By default they are bytes. */
+  readonly keys?: 'utf8' | 'tuple' | undefined;
 }
 
 /** The character that decoders substitute for invalid UTF-8. */
@@ -208,13 +241,32 @@ const REPLACEMENT = '\ufffd';
 const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
 
 /**
- * Returns whether keys should be decoded to strings.
+ * Returns a function that gives a store the requested form of keys.
  * @throws KvError INVALID_ARGUMENT
  */
-export function wantsTextKeys({ keys }: KeyForm): boolean {
-  if (keys === undefined) return false;
-  if (keys === 'utf8') return true;
-  throw new KvError('INVALID_ARGUMENT', `keys is ${JSON.stringify(keys)}, allowed: "utf8"`);
+export function keyFormOf({ keys }: KeyForm): (store: Store) => Store<Value, Uint8Array, AnyKey> {
+  if (keys === undefined) return (store) => store;
+  if (keys === 'utf8') return (store) => store.withTextKeys();
+  if (keys === 'tuple') return (store) => store.withTupleKeys();
+  throw new KvError('INVALID_ARGUMENT', `keys is ${JSON.stringify(keys)}, allowed: "utf8", "tuple"`);
+}
+
+/** @throws KvError UNSUPPORTED if the key is not a tuple */
+export function tupleKey(stored: Uint8Array): Tuple {
+  const tuple = decodeTuple(userKey(stored));
+  if (tuple !== undefined) return tuple;
+  const message = `the key ${keyText(stored)} is not a tuple: read it through a store with text or byte keys`;
+  throw new KvError('UNSUPPORTED', message);
+}
+
+/** Formats a stored key for a message. */
+export function keyText(stored: Uint8Array): string {
+  const bytes = Buffer.from(userKey(stored));
+  const text = bytes.toString();
+  const isText = bytes.equals(Buffer.from(text));
+  const tuple = isText && !/\p{Cc}/u.test(text) ? undefined : decodeTuple(bytes);
+  if (tuple !== undefined) return tupleText(tuple);
+  return JSON.stringify(isText ? text : `base64:${bytes.toString('base64')}`);
 }
 
 /** @throws KvError UNSUPPORTED if the key is not valid UTF-8, because decoding would yield a different key */

@@ -215,6 +215,8 @@ export interface Synonyms {
   readonly remedy: string | undefined;
 }
 
+const CONDITIONS = 'a conditional write is a put with ifAbsent or ifRevision, or a txn with compare';
+
 /**
  * A call must honour or refuse each word of this vocabulary: those of Kvorum's calls and results, and those
  * of other stores. Letter case, `_` and `-` do not matter.
@@ -228,6 +230,11 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
      expireAfter expireAfterSeconds expiration expirationTtl ttlSeconds ttlSecs ttlSec ttlMillis timeToLive maxAge
      lifetime duration seconds milliseconds remainingMs`,
   ],
+  ['ifAbsent nx ifNotExists ifNew onlyIfNew onlyIfAbsent notExists createOnly noOverwrite', CONDITIONS],
+  ['ifRevision cas ifMatch onlyIfMatch prevIndex previousSeq expectedRevision etag versionstamp', CONDITIONS],
+  ['maxAttempts attempts retries maxRetries'],
+  ['withState initial includeInitial sendInitialEvents', 'watchRevisions takes withState'],
+  ['progressMs progress progressNotify', 'watchRevisions takes progressMs'],
   ['keepTtl keepExpiry', 'put and increment take keepTtl'],
   ['appendRevision sequential', 'put takes appendRevision'],
   ['persist', 'a put without ttlMs ends the expiry; touch changes it alone'],
@@ -235,19 +242,21 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
   ['timeoutMs wait timeout timeoutSeconds deadline waitMs waitTime maxWait acquireTimeout block blocking'],
   ['signal abortSignal abort'],
   [
-    `compare if when condition conditions check checks compares comparisons precondition preconditions guard onlyIf nx
-     xx cas ifNotExists ifExists ifAbsent ifPresent ifNew ifMatch ifNoneMatch ifEq ifNe ifValue ifVersion
-     ifRevision onlyIfNew onlyIfMatch onlyIfAbsent notExists mustExist createOnly noOverwrite overwrite upsert
-     prevExist prevValue prevIndex previousSeq expected expectedValue expectedVersion expectedRevision etag
-     versionstamp conditionExpression exists modRevision createRevision version held fence`,
-    'a conditional write is a txn with compare',
+    `compare if when condition conditions check checks compares comparisons precondition preconditions guard onlyIf
+     xx ifExists ifPresent ifNoneMatch ifEq ifNe ifValue ifVersion mustExist overwrite upsert prevExist prevValue
+     expected expectedValue expectedVersion conditionExpression exists modRevision createRevision version
+     unchangedSince held fence`,
+    CONDITIONS,
   ],
   ['then success operations ops mutations'],
   ['else failure otherwise'],
   ['start from fromKey min begin startKey startAt lower lowerBound ge gte'],
   ['end range_end to toKey max stop until endKey endBefore upper upperBound lt before'],
   ['gt after startAfter exclusiveStartKey exclusiveStart'],
-  ['cursor continuationToken continue pageToken marker offset skip page', 'gt continues after a key'],
+  [
+    'cursor continuationToken continue pageToken marker offset skip page',
+    'page takes a cursor, and gt continues after a key',
+  ],
   ['lte le endAt inclusive inclusiveEnd'],
   ['is operator comparator not negate'],
   ['prefix withPrefix keyPrefix startsWith beginsWith recursive recurse match pattern glob namespace range'],
@@ -289,7 +298,7 @@ const OTHER_WORDS = `
   middleware etcdListenIfFree peerAddress clientAddress etcdAddress nodeId clusterId leader matchIndex
   keyBase64 prefixBase64 startBase64 endBase64 prefixEncoding startEncoding endEncoding gteEncoding gtEncoding
   ltEncoding lteEncoding
-  filter filters where noPut noDelete ignoreDeletes progressNotify fragment watchId target result delimiter
+  filter filters where noPut noDelete ignoreDeletes fragment watchId target result delimiter
   separator metadata flags acquire release append noDupData force dryRun cacheTtl fillCache createIfMissing
   errorIfExists exclusive exclude except suffix endsWith olderThan encryptionKey`;
 

@@ -8,30 +8,23 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
-import type {
-  CommandResult,
-  DeleteOp,
-  IncrementOp,
-  Operation,
-  PutOp,
-  TouchOp,
-} from '../../kv/model/command.ts';
+import type { CommandResult, DeleteOp, IncrementOp, PutOp, TouchOp } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
 import type {
+  AnyKey,
   BatchOperation,
   IncrementFields,
-  Key,
   KeyEntry,
   PutOptions,
   Value,
 } from '../types/store_types.ts';
-import { storedKeyOf } from './key_range.ts';
+import { type KeyScope, storedKeyOf } from './key_range.ts';
 import type { KnownOptions } from './known_options.ts';
 import { BATCH_OPERATIONS } from './option_names.ts';
+import { isTuple, tupleText } from './tuples.ts';
 
-export interface StoreLimits {
-  readonly maxKeyBytes: number;
+export interface StoreLimits extends KeyScope {
   readonly maxValueBytes: number;
   readonly maxTxnOperations: number;
   /** Refuses unknown options instead of warning of them. */
@@ -107,7 +100,7 @@ export function batchOperations<In>(
   operations: readonly BatchOperation<In>[],
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
-): Operation[] {
+): (PutOp | DeleteOp)[] {
   if (!Array.isArray(operations)) throw new KvError('INVALID_ARGUMENT', 'batch takes an array of operations');
   checkCount(operations.length, limits);
   const converted: (PutOp | DeleteOp)[] = [];
@@ -115,7 +108,12 @@ export function batchOperations<In>(
   const duplicateIndex = firstDuplicateIndex(converted);
   if (duplicateIndex < 0) return converted;
   const input = operations[duplicateIndex]!.key;
-  const key = typeof input === 'string' ? input : Buffer.from(input).toString('hex');
+  const key =
+    typeof input === 'string'
+      ? input
+      : isTuple(input)
+        ? tupleText(input)
+        : Buffer.from(input).toString('hex');
   throw new KvError('DUPLICATE_KEY', `the key ${key} stands in the batch twice`, { details: { key } });
 }
 
@@ -168,7 +166,7 @@ function batchOperation<In>(
 ): PutOp | DeleteOp {
   const operation = checkedOperation(input, BATCH_OPERATIONS, limits);
   if (operation.type === 'delete') {
-    const key = storedKeyOf(operation.key, limits.maxKeyBytes);
+    const key = storedKeyOf(operation.key, limits);
     return { type: 'delete', key, end: undefined, prevKv: false };
   }
   return putOperation(operation, form, limits);
@@ -176,14 +174,14 @@ function batchOperation<In>(
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, VALUE_TOO_LARGE */
 export function putOperation<In>(
-  input: { readonly key: Key; readonly value: In } & Pick<
+  input: { readonly key: AnyKey; readonly value: In } & Pick<
     PutOptions,
     'ttlMs' | 'keepTtl' | 'appendRevision' | 'lease'
   >,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
-  const key = storedKeyOf(input.key, limits.maxKeyBytes);
+  const key = storedKeyOf(input.key, limits);
   const value = valueBytes(input.value, form, limits);
   const ttlMs = checkTtl(input.ttlMs);
   const lease = checkedLease(input.lease);
@@ -204,11 +202,11 @@ export function putOperation<In>(
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
 export function incrementOperation(
-  key: Key,
+  key: AnyKey,
   { by = 1, ttlMs, keepTtl = ttlMs === undefined }: IncrementFields,
   limits: StoreLimits,
 ): IncrementOp {
-  const stored = storedKeyOf(key, limits.maxKeyBytes);
+  const stored = storedKeyOf(key, limits);
   if (!Number.isSafeInteger(by)) throw new KvError('INVALID_ARGUMENT', `by is ${by}, allowed: whole numbers`);
   return { type: 'increment', key: stored, by, ttlMs: checkTtl(ttlMs), keepTtl: Boolean(keepTtl) };
 }
@@ -224,10 +222,10 @@ export function checkedLease(id: bigint | undefined): bigint {
   return id;
 }
 
-export function touchOperation(key: Key, ttlMs: number, limits: StoreLimits): TouchOp {
+export function touchOperation(key: AnyKey, ttlMs: number, limits: StoreLimits): TouchOp {
   if (ttlMs === undefined)
     throw new KvError('INVALID_ARGUMENT', 'touch needs ttlMs, in milliseconds; 0: the key never expires');
-  return { type: 'touch', key: storedKeyOf(key, limits.maxKeyBytes), ttlMs: checkTtl(ttlMs) };
+  return { type: 'touch', key: storedKeyOf(key, limits), ttlMs: checkTtl(ttlMs) };
 }
 
 /** @throws KvError INVALID_ARGUMENT for an unknown type, or a field that the type does not have */

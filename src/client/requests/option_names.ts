@@ -9,18 +9,24 @@ import type {
   BatchOperation,
   CallOptions,
   CountOptions,
+  DeleteOptions,
   IncrementOptions,
+  KeyBounds,
   KeySelection,
+  PageOptions,
   PutOptions,
   RangeOptions,
   RangeView,
   ReadCallOptions,
   RevisionFilters,
+  RevisionWatchOptions,
   ScanOptions,
   ScanView,
+  TransactionOptions,
   TxnCompare,
   TxnOperation,
   TxnRequest,
+  UpdateOptions,
   WatchOptions,
 } from '../types/store_types.ts';
 import { ANY, KnownOptions, type Rules, type Signature, type ValueRule } from './known_options.ts';
@@ -38,17 +44,21 @@ const objectWith = (allowed: string, ...names: readonly string[]): ValueRule =>
 export const FLAG = rule('true, false', (value) => !value || value === true || /^(1|true)$/.test(`${value}`));
 export const CODEC = objectWith('an object with encode and decode', 'encode', 'decode');
 export const TIMEOUT = rule('milliseconds', (value) => typeof value === 'number' && !Number.isNaN(value));
-const SIGNAL = objectWith('an AbortSignal', 'aborted');
+/** Accepts the whole numbers from `min`. */
+export const wholeFrom = (min: number): ValueRule => ({
+  allowed: `whole numbers from ${min}`,
+  accepts: (value) => Number.isSafeInteger(value) && Number(value) >= min,
+});
+export const SIGNAL = objectWith('an AbortSignal', 'aborted');
 
-const CALL: Rules<CallOptions> = { signal: SIGNAL, timeoutMs: TIMEOUT };
+export const CALL: Rules<CallOptions> = { signal: SIGNAL, timeoutMs: TIMEOUT };
 const READ: Rules<ReadCallOptions> = {
   ...CALL,
   level: oneOf('linearizable', 'sequential', 'eventual'),
   revision: ANY,
   atTimeMs: ANY,
 };
-export const SELECTION: Rules<KeySelection> = {
-  key: ANY,
+const BOUNDS: Rules<KeyBounds> = {
   prefix: ANY,
   start: ANY,
   end: ANY,
@@ -57,6 +67,7 @@ export const SELECTION: Rules<KeySelection> = {
   lt: ANY,
   lte: ANY,
 };
+export const SELECTION: Rules<KeySelection> = { key: ANY, ...BOUNDS };
 const FILTERS: Rules<RevisionFilters> = {
   minModRevision: ANY,
   maxModRevision: ANY,
@@ -81,17 +92,18 @@ const CONTEND: Rules<ContendOptions> = {
 };
 
 const INCREMENT = { by: ANY, ttlMs: ANY, keepTtl: FLAG };
+const PUT_FIELDS = { ttlMs: ANY, keepTtl: FLAG, appendRevision: FLAG, lease: ANY };
+const TRANSACTION: Rules<TransactionOptions> = { maxAttempts: wholeFrom(1), ...CALL };
+const WATCH: Rules<WatchOptions> = { ...SELECTION, fromRevision: ANY, prevKv: FLAG, ...CALL };
 
 export const OPTIONS = {
   get: new KnownOptions<ReadCallOptions>('get', READ),
-  put: new KnownOptions<PutOptions>('put', {
-    ttlMs: ANY,
-    keepTtl: FLAG,
-    appendRevision: FLAG,
-    lease: ANY,
-    ...CALL,
-  }),
-  delete: callOptions('delete'),
+  getMany: new KnownOptions<ReadCallOptions>('getMany', READ),
+  put: new KnownOptions<PutOptions>('put', { ...PUT_FIELDS, ifAbsent: FLAG, ifRevision: ANY, ...CALL }),
+  delete: new KnownOptions<DeleteOptions>('delete', { ifRevision: ANY, ...CALL }),
+  update: new KnownOptions<UpdateOptions>('update', { ttlMs: ANY, ...TRANSACTION }),
+  transaction: new KnownOptions<TransactionOptions>('transaction', TRANSACTION),
+  page: new KnownOptions<PageOptions>('page', { ...BOUNDS, limit: ANY, reverse: FLAG, cursor: ANY, ...READ }),
   deleteRange: new KnownOptions<KeySelection & CallOptions>('deleteRange', { ...SELECTION, ...CALL }),
   touch: new KnownOptions('touch', { ttlMs: ANY, ...CALL }),
   increment: new KnownOptions<IncrementOptions>('increment', { ...INCREMENT, ...CALL }),
@@ -107,7 +119,12 @@ export const OPTIONS = {
     ...ORDER,
     ...TOTALS,
   }),
-  watch: new KnownOptions<WatchOptions>('watch', { ...SELECTION, fromRevision: ANY, prevKv: FLAG, ...CALL }),
+  watch: new KnownOptions<WatchOptions>('watch', WATCH),
+  watchRevisions: new KnownOptions<RevisionWatchOptions>('watchRevisions', {
+    ...WATCH,
+    withState: FLAG,
+    progressMs: wholeFrom(10),
+  }),
   snapshot: callOptions('snapshot'),
   lock: new KnownOptions<ContendOptions>('lock', CONTEND),
   release: callOptions('release'),
@@ -117,6 +134,17 @@ export const OPTIONS = {
   observe: new KnownOptions('observe', { signal: SIGNAL }),
   proclaim: callOptions('proclaim'),
   resign: callOptions('resign'),
+};
+
+/** The writes of a transaction's function. Its reads take the store's options. */
+export const BUFFERED_OPTIONS = {
+  put: new KnownOptions('put in a transaction', PUT_FIELDS),
+  delete: new KnownOptions('delete in a transaction', []),
+  deleteRange: new KnownOptions('deleteRange in a transaction', SELECTION),
+  batch: new KnownOptions('batch in a transaction', []),
+  touch: new KnownOptions('touch in a transaction', { ttlMs: ANY }),
+  increment: new KnownOptions('increment in a transaction', INCREMENT),
+  update: new KnownOptions('update in a transaction', { ttlMs: ANY }),
 };
 
 /** An object with the properties of all members of a union. */
@@ -133,7 +161,7 @@ function byType(label: string, tables: Readonly<Record<string, object>>): Readon
 
 const TXN: Rules<TxnRequest & { type: 'txn' }> = { compare: ANY, then: ANY, else: ANY, type: oneOf('txn') };
 const KEYED = { type: ANY, key: ANY };
-const PUT = { ...KEYED, value: ANY, ttlMs: ANY, keepTtl: FLAG, appendRevision: FLAG, lease: ANY };
+const PUT = { ...KEYED, value: ANY, ...PUT_FIELDS };
 
 export const TXN_REQUEST = new KnownOptions('txn', TXN);
 export const COMPARE = new KnownOptions<Merged<TxnCompare>>('a comparison', {
@@ -148,6 +176,7 @@ export const COMPARE = new KnownOptions<Merged<TxnCompare>>('a comparison', {
   createRevision: ANY,
   lease: ANY,
   exists: ANY,
+  unchangedSince: ANY,
 });
 export const TXN_OPERATIONS = byType('the operation', {
   put: { ...PUT, ignoreValue: FLAG, ignoreLease: FLAG, prevKv: FLAG },

@@ -11,7 +11,7 @@ import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import { rangeRequestOf } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest, ReadOptions } from '../../wire/messages/messages.ts';
 import type {
-  Key,
+  AnyKey,
   KeyEntry,
   KeySelection,
   RangeOptions,
@@ -20,12 +20,12 @@ import type {
   RevisionFilters,
   ScanView,
 } from '../types/store_types.ts';
-import { keysOf, type SelectedKeys, type StoredRange, selectedRange } from './key_range.ts';
+import { type KeyScope, keysOf, type SelectedKeys, type StoredRange, selectedRange } from './key_range.ts';
 import type { KnownOptions } from './known_options.ts';
 import { checkRevision, type EntryCodec, entryOf, keyOnlyEntryOf } from './operations.ts';
+import { isTuple } from './tuples.ts';
 
 const SORT_TARGETS: readonly SortTarget[] = ['key', 'version', 'createRevision', 'modRevision', 'value'];
-const NO_KEYS: SelectedKeys = { key: USER_SPACE_START, end: USER_SPACE_START };
 
 /**
  * Checks the arguments of a read that takes `(options)`, `(prefix)` or `(prefix, options)`.
@@ -33,11 +33,11 @@ const NO_KEYS: SelectedKeys = { key: USER_SPACE_START, end: USER_SPACE_START };
  */
 export function readArguments<O extends KeySelection>(
   known: KnownOptions,
-  [first, second, third]: readonly [(O | Key | undefined)?, (O | undefined)?, unknown?],
+  [first, second, third]: readonly [(O | AnyKey | undefined)?, (O | undefined)?, unknown?],
   strict: boolean | undefined,
 ): O {
   const none = {} as O;
-  if (typeof first !== 'string' && !(first instanceof Uint8Array))
+  if (typeof first !== 'string' && !(first instanceof Uint8Array) && !isTuple(first))
     return known.check(first === undefined ? none : first, strict, second);
   const options = known.check(second === undefined ? none : second, strict, third);
   if (options.prefix !== undefined)
@@ -61,8 +61,8 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
 }
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
-export function rangeRequest(options: RangeOptions, maxKeyBytes: number, seenRevision: number): RangeRequest {
-  const { key, end } = selectedKeys(options, maxKeyBytes);
+export function rangeRequest(options: RangeOptions, scope: KeyScope, seenRevision: number): RangeRequest {
+  const { key, end } = selectedKeys(options, scope);
   return rangeRequestOf(key, end, selectionOf(options), readOptionsOf(options, seenRevision), 0);
 }
 
@@ -70,8 +70,9 @@ export function rangeRequest(options: RangeOptions, maxKeyBytes: number, seenRev
  * Resolves a selection to a key or a possibly empty range.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
-export function selectedKeys(selection: KeySelection, maxKeyBytes: number): SelectedKeys {
-  return keysOf(selection, maxKeyBytes) ?? NO_KEYS;
+export function selectedKeys(selection: KeySelection, scope: KeyScope): SelectedKeys {
+  const start = scope.below?.start ?? USER_SPACE_START;
+  return keysOf(selection, scope) ?? { key: start, end: start };
 }
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -135,10 +136,10 @@ export interface ScanPlan {
  * Nodes do not filter the pages of a scan, so the plan does.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
-export function scanPlan(options: KeySelection & ScanView, maxKeyBytes: number): ScanPlan {
+export function scanPlan(options: KeySelection & ScanView, scope: KeyScope): ScanPlan {
   const { limit = Number.POSITIVE_INFINITY } = options;
   if (limit !== Number.POSITIVE_INFINITY) checkRevision(limit, 'limit');
-  const range = selectedRange(options, maxKeyBytes);
+  const range = selectedRange(options, scope);
   const isFiltered = hasFilters(options);
   const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = options;
   const passes = ({ modRevision, createRevision }: StoredRecord): boolean =>

@@ -71,30 +71,29 @@ function txnOperation<In>(
   limits: StoreLimits,
   depth: number,
 ): Operation {
-  const { maxKeyBytes } = limits;
   const operation = checkedOperation(input, TXN_OPERATIONS, limits);
   switch (operation.type) {
     case 'put':
       return txnPut(operation, form, limits);
     case 'delete': {
-      const key = storedKeyOf(operation.key, maxKeyBytes);
+      const key = storedKeyOf(operation.key, limits);
       return { type: 'delete', key, end: undefined, prevKv: operation.prevKv ?? false };
     }
     case 'deleteRange': {
       if (!hasSelection(operation))
         throw new KvError('INVALID_ARGUMENT', "a deleteRange names its range; all keys are { prefix: '' }");
-      const range = keysOf(operation, maxKeyBytes);
+      const range = keysOf(operation, limits);
       if (range === undefined) throw new KvError('INVALID_ARGUMENT', 'the range to delete is empty');
       return { type: 'delete', ...range, prevKv: operation.prevKv ?? false };
     }
     case 'get': {
-      const key = storedKeyOf(operation.key, maxKeyBytes);
+      const key = storedKeyOf(operation.key, limits);
       const revision = checkRevision(operation.revision, 'revision');
       return { type: 'range', key, end: undefined, revision, ...PLAIN_SELECTION, limit: 1 };
     }
     case 'range': {
       const revision = checkRevision(operation.revision, 'revision');
-      return { type: 'range', ...selectedKeys(operation, maxKeyBytes), revision, ...selectionOf(operation) };
+      return { type: 'range', ...selectedKeys(operation, limits), revision, ...selectionOf(operation) };
     }
     case 'touch':
       return touchOperation(operation.key, operation.ttlMs, limits);
@@ -130,7 +129,7 @@ function txnPut<In>(
   }
   return {
     type: 'put',
-    key: storedKeyOf(key, limits.maxKeyBytes),
+    key: storedKeyOf(key, limits),
     value: NO_BYTES,
     ttlMs: checkTtl(ttlMs),
     lease: checkedLease(lease),
@@ -173,6 +172,8 @@ function txnCompare<In>(
     if (result !== '=') throw new KvError('INVALID_ARGUMENT', `exists takes no ${name}: use true or false`);
     return { ...defaults, target: 'version', result: compare.exists ? '>' : '=' };
   }
+  if (compare.unchangedSince !== undefined && (result !== '=' || compare.unchangedSince === 0))
+    throw new KvError('INVALID_ARGUMENT', `unchangedSince takes a revision from 1, and no ${name}`);
   if (!RELATIONS.has(result))
     throw new KvError('INVALID_ARGUMENT', `${name}: ${String(result)}, allowed: ${[...RELATIONS].join(' ')}`);
   if (compare.value !== undefined)
@@ -184,13 +185,13 @@ function txnCompare<In>(
       result,
       lease: compare.lease === 0n ? 0n : checkedLease(compare.lease),
     };
-  for (const target of ['version', 'modRevision', 'createRevision'] as const) {
+  for (const target of ['version', 'modRevision', 'createRevision', 'unchangedSince'] as const) {
     const operand = compare[target];
     if (operand !== undefined) return { ...defaults, target, result, number: checkRevision(operand, target) };
   }
   throw new KvError(
     'INVALID_ARGUMENT',
-    'a comparison names value, version, modRevision, createRevision, lease or exists',
+    'a comparison names value, version, modRevision, createRevision, lease, exists or unchangedSince',
   );
 }
 
@@ -202,18 +203,19 @@ const COMPARE_TARGETS: ReadonlySet<string> = new Set([
   'version',
   'modRevision',
   'createRevision',
+  'unchangedSince',
 ]);
 const RELATIONS: ReadonlySet<string> = new Set(['=', '!=', '>', '<']);
 
 function comparedKeys(
   { key, end, prefix }: TxnCompare<unknown>,
-  { maxKeyBytes }: StoreLimits,
+  limits: StoreLimits,
 ): Pick<Compare, 'key' | 'end'> {
   if (prefix === undefined && key !== undefined && end === undefined)
-    return { key: storedKeyOf(key, maxKeyBytes), end: undefined };
+    return { key: storedKeyOf(key, limits), end: undefined };
   if ((prefix === undefined) === (key === undefined && end === undefined))
     throw new KvError('INVALID_ARGUMENT', 'a comparison names a key (and an end), or a prefix');
-  const range = keysOf({ start: key, end, prefix }, maxKeyBytes);
+  const range = keysOf({ start: key, end, prefix }, limits);
   if (range === undefined) throw new KvError('INVALID_ARGUMENT', 'the compared range is empty');
   return range;
 }
@@ -291,4 +293,9 @@ function resultOf<Out, K>(
 
 function resultMismatchError(): KvError {
   return new KvError('PROTOCOL', 'the answer is not one to this transaction', { maybeApplied: true });
+}
+
+/** Holds if the key's `modRevision` is `number`. That of a missing key is 0. */
+export function revisionCompare(key: Uint8Array, number: number): Compare {
+  return { key, end: undefined, target: 'modRevision', result: '=', value: NO_BYTES, lease: 0n, number };
 }

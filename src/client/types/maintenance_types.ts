@@ -2,10 +2,12 @@
  * Public API types for maintenance: compaction, hashes, alarms, quotas and snapshots
  * (docs/operations/maintenance.md).
  */
+
 import type { AlarmType } from '../../kv/model/command.ts';
+import type { Tuple } from '../requests/tuples.ts';
 import type { CallOptions } from './call_types.ts';
 
-type Key = string | Uint8Array;
+type Prefix = string | Uint8Array | Tuple;
 
 /** Quota limits. A value of 0 or undefined means unlimited. */
 export interface QuotaSettings {
@@ -115,9 +117,9 @@ export interface StoreMaintenance {
    * limits apply once the existing keys have been counted.
    * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, OVERLOADED
    */
-  setQuota(prefix: Key, settings: QuotaSettings, options?: CallOptions): Promise<number>;
+  setQuota(prefix: Prefix, settings: QuotaSettings, options?: CallOptions): Promise<number>;
   /** @throws KvError NOT_FOUND */
-  removeQuota(prefix: Key, options?: CallOptions): Promise<number>;
+  removeQuota(prefix: Prefix, options?: CallOptions): Promise<number>;
 }
 
 /** @deprecated Use `StoreMaintenance`. */

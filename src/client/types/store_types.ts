@@ -6,13 +6,16 @@
  */
 
 import type { ReadLevel } from '../../wire/messages/messages.ts';
+import type { KeyPart, Tuple } from '../requests/tuples.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { CallOptions } from './call_types.ts';
 import type { ContendOptions, Election, Lock, StoreLeases } from './lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 
-export type { CallOptions };
+export type { CallOptions, KeyPart, Tuple };
 export type Key = string | Uint8Array;
+/** What a call takes as a key, a prefix or a bound. */
+export type AnyKey = Key | Tuple;
 export type Value = string | Uint8Array;
 
 /** Turns values into bytes and back. */
@@ -33,7 +36,14 @@ export interface ReadCallOptions extends CallOptions {
    */
   readonly atTimeMs?: number | undefined;
 }
-export interface PutOptions extends CallOptions {
+/** A write with a condition that does not hold fails with CONDITION_FAILED. */
+export interface DeleteOptions extends CallOptions {
+  /** Writes only if the key's `modRevision` is this one. 0 stands for a missing key. */
+  readonly ifRevision?: number | undefined;
+}
+export interface PutOptions extends DeleteOptions {
+  /** Writes only if the key does not exist. */
+  readonly ifAbsent?: boolean | undefined;
   /** The key expires this many milliseconds after the write. */
   readonly ttlMs?: number | undefined;
   /** An existing key keeps its expiry, or its lack of one. `ttlMs` then applies only to a new key. */
@@ -45,22 +55,22 @@ export interface PutOptions extends CallOptions {
 }
 /** The bounds of a key range. All specified bounds apply together. No bounds means all keys. */
 export interface KeyBounds {
-  readonly prefix?: Key | undefined;
+  readonly prefix?: AnyKey | undefined;
   /** The inclusive lower bound. */
-  readonly start?: Key | undefined;
+  readonly start?: AnyKey | undefined;
   /** The exclusive upper bound. */
-  readonly end?: Key | undefined;
+  readonly end?: AnyKey | undefined;
   /** An alias of `start`. */
-  readonly gte?: Key | undefined;
-  readonly gt?: Key | undefined;
+  readonly gte?: AnyKey | undefined;
+  readonly gt?: AnyKey | undefined;
   /** An alias of `end`. */
-  readonly lt?: Key | undefined;
-  readonly lte?: Key | undefined;
+  readonly lt?: AnyKey | undefined;
+  readonly lte?: AnyKey | undefined;
 }
 /** Selects one key or a range. An empty selection means all keys. */
 export interface KeySelection extends KeyBounds {
   /** Selects only this key, or with `end` the range [key, end). Cannot be combined with other bounds. */
-  readonly key?: Key | undefined;
+  readonly key?: AnyKey | undefined;
 }
 /** Selects keys by the revision of their last change or creation. Bounds are inclusive, and 0 is none. */
 export interface RevisionFilters {
@@ -98,6 +108,29 @@ export interface RangeView extends ScanView {
 }
 export interface RangeOptions extends ReadCallOptions, KeySelection, RangeView {}
 export interface CountOptions extends ReadCallOptions, KeySelection, RevisionFilters {}
+export interface PageOptions extends ReadCallOptions, KeyBounds {
+  /** The maximum number of entries. Defaults to 100. */
+  readonly limit?: number | undefined;
+  readonly reverse?: boolean | undefined;
+  /** The `cursor` of the previous page, which had the same bounds and order. */
+  readonly cursor?: string | undefined;
+}
+export interface Page<Entry> {
+  readonly entries: readonly Entry[];
+  /** URL-safe text that continues after this page. Undefined on the last page. */
+  readonly cursor: string | undefined;
+}
+export interface TransactionOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** Bounds all attempts together. By default only each read and the commit have a timeout. */
+  readonly timeoutMs?: number | undefined;
+  /** How often the function may run before the call fails with CONFLICT. Defaults to 64. */
+  readonly maxAttempts?: number | undefined;
+}
+export interface UpdateOptions extends TransactionOptions {
+  /** The key expires this many milliseconds after the write, or never if 0. Default: keeps its expiry. */
+  readonly ttlMs?: number | undefined;
+}
 /** Forbids options in an object that is no literal, where the compiler allows excess properties. */
 type Without<Name extends string> = { readonly [Forbidden in Name]?: undefined };
 /** A delete cannot be narrowed as a read can. */
@@ -136,6 +169,24 @@ export interface WatchOptions extends CallOptions, KeySelection {
   readonly fromRevision?: number | undefined;
   readonly prevKv?: boolean | undefined;
 }
+export interface RevisionWatchOptions extends WatchOptions {
+  /** Delivers the current entries first, and then every later change. Excludes `fromRevision`. */
+  readonly withState?: boolean | undefined;
+  /** Reports about this often that the store has advanced without a change to the watched keys. */
+  readonly progressMs?: number | undefined;
+}
+export type RevisionUpdate<V = Uint8Array, K = Uint8Array> =
+  /** A page of the entries at `revision`. The last page, which may be empty, has `more: false`. */
+  | {
+      readonly type: 'state';
+      readonly revision: number;
+      readonly entries: readonly KeyEntry<V, K>[];
+      readonly more: boolean;
+    }
+  /** All changes of one revision to the watched keys. */
+  | { readonly type: 'changes'; readonly revision: number; readonly events: readonly WatchEvent<V, K>[] }
+  /** All changes up to `revision` have been delivered. */
+  | { readonly type: 'progress'; readonly revision: number };
 
 export interface KeyEntry<V = Uint8Array, K = Uint8Array> {
   readonly key: K;
@@ -162,21 +213,21 @@ export interface WatchEvent<V = Uint8Array, K = Uint8Array> {
 export type BatchOperation<V = Value> =
   | {
       readonly type: 'put';
-      readonly key: Key;
+      readonly key: AnyKey;
       readonly value: V;
       readonly ttlMs?: number | undefined;
       readonly keepTtl?: boolean | undefined;
       readonly appendRevision?: boolean | undefined;
       readonly lease?: bigint | undefined;
     }
-  | { readonly type: 'delete'; readonly key: Key };
+  | { readonly type: 'delete'; readonly key: AnyKey };
 /**
  * A put within a transaction. With `ignoreValue` or `ignoreLease` it updates the key partially, and fails
  * with KEY_NOT_FOUND if the key is missing.
  */
 interface TxnPut {
   readonly type: 'put';
-  readonly key: Key;
+  readonly key: AnyKey;
   readonly ttlMs?: number | undefined;
   /** As in `PutOptions`. */
   readonly keepTtl?: boolean | undefined;
@@ -193,10 +244,10 @@ export type TxnOperation<V = Value> =
   | (TxnPut & { readonly value: V; readonly ignoreValue?: false | undefined })
   /** A put that keeps the existing value. */
   | (TxnPut & { readonly ignoreValue: true; readonly value?: undefined })
-  | { readonly type: 'delete'; readonly key: Key; readonly prevKv?: boolean | undefined }
-  | { readonly type: 'get'; readonly key: Key; readonly revision?: number | undefined }
-  | { readonly type: 'touch'; readonly key: Key; readonly ttlMs: number }
-  | ({ readonly type: 'increment'; readonly key: Key } & IncrementFields)
+  | { readonly type: 'delete'; readonly key: AnyKey; readonly prevKv?: boolean | undefined }
+  | { readonly type: 'get'; readonly key: AnyKey; readonly revision?: number | undefined }
+  | { readonly type: 'touch'; readonly key: AnyKey; readonly ttlMs: number }
+  | ({ readonly type: 'increment'; readonly key: AnyKey } & IncrementFields)
   /** Requires a key or a bound. Use `prefix: ''` to delete all keys. */
   | ({ readonly type: 'deleteRange'; readonly prevKv?: boolean | undefined } & DeletedKeys)
   | ({ readonly type: 'range'; readonly revision?: number | undefined } & KeySelection & RangeView)
@@ -207,8 +258,8 @@ type Relation = '=' | '!=' | '>' | '<';
  * range without keys behaves like a missing key.
  */
 type Compared =
-  | { readonly key: Key; readonly end?: Key | undefined; readonly prefix?: undefined }
-  | { readonly prefix: Key; readonly key?: undefined; readonly end?: undefined };
+  | { readonly key: AnyKey; readonly end?: AnyKey | undefined; readonly prefix?: undefined }
+  | { readonly prefix: AnyKey; readonly key?: undefined; readonly end?: undefined };
 interface Operator {
   /** Default: `=`. */
   readonly op?: Relation | undefined;
@@ -224,6 +275,8 @@ interface Targets<V> {
   readonly lease: bigint;
   /** For a range, tests whether it contains any key. */
   readonly exists: boolean;
+  /** Holds if the same keys exist as at this revision, and none was written since. */
+  readonly unchangedSince: number;
 }
 type Target<V, Name extends keyof Targets<V>> = Pick<Targets<V>, Name> &
   Without<Exclude<keyof Targets<V>, Name>>;
@@ -238,7 +291,10 @@ export type TxnCompare<V = Value> = Compared &
     | (Target<V, 'modRevision'> & Operator)
     | (Target<V, 'createRevision'> & Operator)
     | (Target<V, 'lease'> & Operator)
-    | (Target<V, 'exists'> & { readonly op?: '=' | undefined; readonly is?: '=' | undefined })
+    | ((Target<V, 'exists'> | Target<V, 'unchangedSince'>) & {
+        readonly op?: '=' | undefined;
+        readonly is?: '=' | undefined;
+      })
   );
 export interface TxnRequest<V = Value> {
   /**
@@ -299,7 +355,7 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * const bytes = await store.get('city');
    * console.log(bytes && new TextDecoder().decode(bytes)); // Oslo
    */
-  get(key: Key, options?: ReadCallOptions): Promise<Out | undefined>;
+  get(key: AnyKey, options?: ReadCallOptions): Promise<Out | undefined>;
   /**
    * Returns the value with its revisions, lease and expiry, or undefined if the key does not exist.
    * @example
@@ -307,21 +363,46 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * const entry = await store.getEntry('city');
    * console.log(entry?.version, entry?.modRevision);
    */
-  getEntry(key: Key, options?: ReadCallOptions): Promise<KeyEntry<Out, K> | undefined>;
+  getEntry(key: AnyKey, options?: ReadCallOptions): Promise<KeyEntry<Out, K> | undefined>;
+  /**
+   * Reads many keys at one revision. Returns the values in input order, with undefined for missing keys.
+   * @example
+   * const [city, country] = await store.getMany(['city', 'country']);
+   * console.log(city !== undefined, country !== undefined);
+   */
+  getMany(keys: readonly AnyKey[], options?: ReadCallOptions): Promise<(Out | undefined)[]>;
   /**
    * Writes a key, and returns the revision of the write.
    * @example
    * const { revision } = await store.put('session/7', 'ann', { ttlMs: 30_000 });
    * console.log(revision);
    */
-  put(key: Key, value: In, options?: PutOptions): Promise<{ readonly revision: number }>;
+  put(key: AnyKey, value: In, options?: PutOptions): Promise<{ readonly revision: number }>;
   /**
    * Deletes a key. `deleted` is false if it did not exist.
    * @example
    * const { deleted } = await store.delete('no such key');
    * console.log(deleted); // false
    */
-  delete(key: Key, options?: CallOptions): Promise<{ readonly revision: number; readonly deleted: boolean }>;
+  delete(
+    key: AnyKey,
+    options?: DeleteOptions,
+  ): Promise<{ readonly revision: number; readonly deleted: boolean }>;
+  /**
+   * Atomically replaces a value by the result of `change`, and returns it. Undefined stands for a missing
+   * key, both ways. The key keeps its lease. `change` runs again after a conflict.
+   * @throws KvError CONFLICT
+   * @example
+   * import { jsonCodec } from 'kvorum';
+   *
+   * const carts = store.withCodec(jsonCodec<string[]>());
+   * console.log(await carts.update('cart/7', (items = []) => [...items, 'tea']));
+   */
+  update<V extends In | undefined>(
+    key: AnyKey,
+    change: (value: Out | undefined) => V | Promise<V>,
+    options?: UpdateOptions,
+  ): Promise<V>;
   /**
    * Deletes all keys in a range in a single revision. Requires a key or a bound: `{ prefix: '' }` is all
    * keys.
@@ -340,11 +421,11 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * for await (const { key, value } of store.withTextKeys().scan('session/')) console.log(key, value);
    */
   scan<KeysOnly extends boolean = false>(
-    prefix: Key,
+    prefix: AnyKey,
     options: Showing<AfterPrefix<ScanOptions>, KeysOnly>,
   ): AsyncIterable<KeyEntry<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
   scan<KeysOnly extends boolean = false>(
-    options?: Showing<ScanOptions, KeysOnly> | Key,
+    options?: Showing<ScanOptions, KeysOnly> | AnyKey,
   ): AsyncIterable<KeyEntry<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
   /**
    * Reads a range in one response. The node does the filtering, sorting, limiting and counting.
@@ -354,18 +435,25 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * console.log(entries.length, more);
    */
   range<KeysOnly extends boolean = false>(
-    prefix: Key,
+    prefix: AnyKey,
     options?: Showing<AfterPrefix<RangeOptions>, KeysOnly>,
   ): Promise<RangeAnswer<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
   range<KeysOnly extends boolean = false>(
     options?: Showing<RangeOptions, KeysOnly>,
   ): Promise<RangeAnswer<ShownValue<{ keysOnly: KeysOnly }, Out>, K>>;
   /**
+   * Reads a page of a range, with a cursor for the next page. Each page shows the latest state.
+   * @example
+   * const first = await store.page({ prefix: 'session/', limit: 20 });
+   * if (first.cursor) await store.page({ prefix: 'session/', limit: 20, cursor: first.cursor });
+   */
+  page(options?: PageOptions): Promise<Page<KeyEntry<Out, K>>>;
+  /**
    * Returns the number of selected keys that pass the filters.
    * @example
    * console.log(await store.count('session/'));
    */
-  count(prefix: Key, options?: AfterPrefix<CountOptions>): Promise<number>;
+  count(prefix: AnyKey, options?: AfterPrefix<CountOptions>): Promise<number>;
   count(options?: CountOptions): Promise<number>;
   /**
    * Applies all operations atomically in a single revision.
@@ -391,6 +479,19 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    */
   txn(request: TxnRequest<In>, options?: CallOptions): Promise<TxnResponse<Out, K>>;
   /**
+   * Runs `work` as a serializable transaction, and returns its result. Its writes are committed together and
+   * at most once. After a conflict `work` runs again, so it must have no other effects.
+   * @throws KvError CONFLICT, COMPACTED, TOO_MANY_OPERATIONS, REQUEST_TOO_LARGE, or what `work` throws
+   * @example
+   * await store.transaction(async (tx) => {
+   *   if ((await tx.count('seats/')) < 100) tx.put('seats/ann', 'booked');
+   * });
+   */
+  transaction<T>(
+    work: (tx: Transaction<In, Out, K>) => T | Promise<T>,
+    options?: TransactionOptions,
+  ): Promise<T>;
+  /**
    * Yields the changes after this call in order, without gaps or duplicates, across reconnects. Ends only
    * when the signal aborts, the store closes or an error occurs.
    * @example
@@ -403,12 +504,21 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    */
   watch(options?: WatchOptions): AsyncIterable<WatchEvent<Out, K>>;
   /**
+   * Like `watch`, but yields each revision's changes together, and on request the current state first.
+   * @example
+   * for await (const update of store.watchRevisions({ prefix: 'flags/', withState: true })) {
+   *   console.log(update.type, update.revision); // state
+   *   break;
+   * }
+   */
+  watchRevisions(options?: RevisionWatchOptions): AsyncIterable<RevisionUpdate<Out, K>>;
+  /**
    * Resets a key's TTL, where 0 removes the expiry. Returns false if the key does not exist.
    * @example
    * await store.put('session/8', 'bob', { ttlMs: 30_000 });
    * await store.touch('session/8', { ttlMs: 60_000 });
    */
-  touch(key: Key, options: { readonly ttlMs: number } & CallOptions): Promise<boolean>;
+  touch(key: AnyKey, options: { readonly ttlMs: number } & CallOptions): Promise<boolean>;
   /**
    * Streams a snapshot of the whole store from the leader, or from another node if the leader is unreachable.
    * Not available in reader threads.
@@ -435,14 +545,14 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * await using lock = await store.lock('invoices', { timeoutMs: 5_000 });
    * console.log(lock.fence);
    */
-  lock(name: Key, options?: ContendOptions): Promise<Lock>;
+  lock(name: AnyKey, options?: ContendOptions): Promise<Lock>;
   /**
    * Returns the named election, in which one candidate at a time leads and publishes a value.
    * @example
    * const leadership = await store.election('mailer').campaign('host-1');
    * await leadership.resign();
    */
-  election(name: Key): Election<In, Out>;
+  election(name: AnyKey): Election<In, Out>;
   /**
    * Manages users, roles and permissions.
    * @example
@@ -468,7 +578,7 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * const hits = await store.increment('hits/bob', { ttlMs: 60_000, keepTtl: true });
    * console.log(hits > 100 ? 'over the limit' : 'allowed');
    */
-  increment(key: Key, options?: IncrementOptions): Promise<number>;
+  increment(key: AnyKey, options?: IncrementOptions): Promise<number>;
   /**
    * Returns a view of this store that converts values with `codec`. Closing either closes both.
    * @example
@@ -488,9 +598,49 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    */
   withTextKeys(): Store<In, Out, string>;
   /**
+   * Returns a view of this store that returns keys as tuples. Reading any other key fails with UNSUPPORTED.
+   * @example
+   * await store.put(['users', 42], 'Ada');
+   * for await (const { key } of store.withTupleKeys().scan(['users'])) console.log(key); // ['users', 42]
+   */
+  withTupleKeys(): Store<In, Out, Tuple>;
+  /**
+   * Returns a view of the keys below a prefix, which it adds to keys and lock names and removes from results.
+   * Leases, `auth`, `maintenance` and `snapshot` still concern the whole store.
+   * @example
+   * await store.withPrefix('tenant/7/').put('name', 'Acme');
+   * console.log(await store.count('tenant/7/')); // 1
+   */
+  withPrefix(prefix: AnyKey): Store<In, Out, K>;
+  /**
    * Closes the store and all its views, and ends their watches. `await using` calls it too.
    * @example
    * await store.close();
    */
   close(): Promise<void>;
+}
+
+/**
+ * The argument of a transaction's function. Reads see one snapshot and the transaction's own writes, whose
+ * revisions and version are 0. Writes are buffered until the function returns, so they need no `await`.
+ */
+export interface Transaction<In = Value, Out = Uint8Array, K = Uint8Array>
+  extends Pick<Store<In, Out, K>, 'get' | 'getEntry' | 'getMany' | 'scan' | 'range' | 'page' | 'count'> {
+  put(
+    key: AnyKey,
+    value: In,
+    options?: Pick<PutOptions, 'ttlMs' | 'keepTtl' | 'appendRevision' | 'lease'>,
+  ): void;
+  delete(key: AnyKey): void;
+  deleteRange(range: DeletedKeys): void;
+  batch(operations: readonly BatchOperation<In>[]): void;
+  touch(key: AnyKey, options: { readonly ttlMs: number }): Promise<boolean>;
+  increment(key: AnyKey, options?: IncrementFields): Promise<number>;
+  update<V extends In | undefined>(
+    key: AnyKey,
+    change: (value: Out | undefined) => V | Promise<V>,
+    options?: Pick<UpdateOptions, 'ttlMs'>,
+  ): Promise<V>;
+  /** Returns this transaction with the codec, key form and prefix of another view of the same store. */
+  join<I, O, J>(view: Store<I, O, J>): Transaction<I, O, J>;
 }

@@ -119,7 +119,14 @@ export interface TxnOp extends TxnBody {
 }
 export type Operation = PutOp | DeleteOp | RangeOp | TouchOp | IncrementOp | TxnOp;
 
-export type CompareTarget = 'value' | 'version' | 'createRevision' | 'modRevision' | 'lease';
+/** 'unchangedSince' takes only '=', and holds if the live keys are as they were at the revision `number`. */
+export type CompareTarget =
+  | 'value'
+  | 'version'
+  | 'createRevision'
+  | 'modRevision'
+  | 'lease'
+  | 'unchangedSince';
 export type CompareResult = '=' | '!=' | '>' | '<';
 export interface Compare {
   readonly target: CompareTarget;

@@ -176,8 +176,9 @@ export function compareHolds(
   revision: number,
   budget: ScanBudget,
 ): boolean | undefined {
-  const { end } = compare;
-  if (end === undefined) return recordHolds(compare, liveRecord(engine.latest(compare.key)));
+  const { target, end } = compare;
+  if (target === 'unchangedSince') return isUnchanged(compare, engine, revision, budget);
+  if (end === undefined) return recordHolds(compare, target, liveRecord(engine.latest(compare.key)));
   let holds = true;
   const walk = {
     start: compare.key,
@@ -188,25 +189,50 @@ export function compareHolds(
     withValues: () => compare.target === 'value',
   };
   const seen = walkRange(engine, walk, (record) => {
-    holds = --budget.keys >= 0 && recordHolds(compare, record);
+    holds = --budget.keys >= 0 && recordHolds(compare, target, record);
     return holds;
   });
   if (budget.keys < 0) return undefined;
-  return seen === 0 ? recordHolds(compare, undefined) : holds;
+  return seen === 0 ? recordHolds(compare, target, undefined) : holds;
+}
+
+/**
+ * If no live key was written after the earlier revision, each was live then too. The range is then unchanged
+ * unless it had more keys.
+ */
+function isUnchanged(
+  { key, end = keyAfter(key), number: since }: Compare,
+  engine: KvEngine,
+  revision: number,
+  budget: ScanBudget,
+): boolean | undefined {
+  if (since === revision) return true;
+  const walk = { start: key, end, reverse: false, withValues: () => false };
+  let holds = true;
+  const count = walkRange(engine, { ...walk, revision, maxKeys: budget.keys + 1 }, (record) => {
+    holds = --budget.keys >= 0 && record.modRevision <= since;
+    return holds;
+  });
+  if (budget.keys < 0) return undefined;
+  return holds && walkRange(engine, { ...walk, revision: since, maxKeys: count + 1 }, () => true) === count;
 }
 
 /** Evaluates a compare against one live record. `record` is undefined for a missing key. */
-function recordHolds(compare: Compare, record: StoredRecord | undefined): boolean {
-  if (compare.target === 'value') {
+function recordHolds(
+  compare: Compare,
+  target: Exclude<Compare['target'], 'unchangedSince'>,
+  record: StoredRecord | undefined,
+): boolean {
+  if (target === 'value') {
     return record !== undefined && relationHolds(compare.result, compareKeys(record.value, compare.value));
   }
-  if (compare.target === 'lease') {
+  if (target === 'lease') {
     // Compare lease IDs as signed 64-bit integers, matching storage and etcd.
     const lease = BigInt.asIntN(64, record?.lease ?? 0n);
     const wanted = BigInt.asIntN(64, compare.lease);
     return relationHolds(compare.result, lease === wanted ? 0 : lease < wanted ? -1 : 1);
   }
-  return relationHolds(compare.result, (record?.[compare.target] ?? 0) - compare.number);
+  return relationHolds(compare.result, (record?.[target] ?? 0) - compare.number);
 }
 
 function relationHolds(relation: CompareResult, order: number): boolean {

@@ -38,7 +38,7 @@ export const FEATURES = {
   writeFingerprints: { since: 2, what: 'the check of an Idempotency-Key for reuse', isStored: true },
   atomicWrites: {
     since: 2,
-    what: 'an increment in one write, or a write with keepTtl or appendRevision',
+    what: 'an increment in one write, keepTtl, appendRevision, or a transaction that reads a range',
     isStored: true,
   },
 } as const satisfies Record<string, FeatureSpec>;
@@ -56,7 +56,11 @@ export function usesAtomicWrites(command: Command): boolean {
 function isAtomicWrite(operation: Operation): boolean {
   if (operation.type === 'put') return operation.keepTtl === true || operation.appendRevision === true;
   if (operation.type === 'txn')
-    return operation.success.some(isAtomicWrite) || operation.failure.some(isAtomicWrite);
+    return (
+      operation.compares.some(({ target }) => target === 'unchangedSince') ||
+      operation.success.some(isAtomicWrite) ||
+      operation.failure.some(isAtomicWrite)
+    );
   return operation.type === 'increment';
 }
 

@@ -21,7 +21,7 @@
  * Operation numbers 10 and above are unassigned.
  *
  *     compare := head:u8 key [end] operand        head: target + 8 (end present) + 16 * relation
- *     target  := 0 value | 1 version | 2 createRevision | 3 modRevision | 4 lease
+ *     target  := 0 value | 1 version | 2 createRevision | 3 modRevision | 4 lease | 5 unchangedSince (only =)
  *     relation := 0 = | 1 != | 2 > | 3 <
  *     operand := value:bytes | lease:u64 (two's complement) | number:varint
  *
@@ -307,7 +307,14 @@ function requireNonZero(number: number): number {
   return number;
 }
 
-const TARGETS: readonly CompareTarget[] = ['value', 'version', 'createRevision', 'modRevision', 'lease'];
+const TARGETS: readonly CompareTarget[] = [
+  'value',
+  'version',
+  'createRevision',
+  'modRevision',
+  'lease',
+  'unchangedSince',
+];
 const RELATIONS: readonly CompareResult[] = ['=', '!=', '>', '<'];
 const TARGET_BITS = 7;
 const END = 8;
@@ -333,12 +340,14 @@ function readCompare(reader: ByteReader): Compare {
   const head = reader.u8();
   const target = TARGETS[head & TARGET_BITS];
   const result = RELATIONS[head >> 4];
-  if (target === undefined || result === undefined) throw malformed(`comparison ${head}`);
+  if (target === undefined || result === undefined || (target === 'unchangedSince' && result !== '='))
+    throw malformed(`comparison ${head}`);
   const key = reader.byteString();
   const end = (head & END) === 0 ? undefined : reader.byteString();
   const value = target === 'value' ? reader.byteString() : NO_VALUE;
   const lease = target === 'lease' ? BigInt.asIntN(64, reader.bigU64()) : 0n;
   const number = target === 'value' || target === 'lease' ? 0 : reader.varint();
+  if (target === 'unchangedSince') requireNonZero(number);
   return { target, result, key, end, value, lease, number };
 }
 

@@ -107,6 +107,8 @@ export interface WatchRequest {
   readonly prevKv: boolean;
   /** Event types to omit. */
   readonly filters?: WatchFilters | undefined;
+  /** How often a channel asks for a progress notification. Not sent over the wire. */
+  readonly progressMs?: number | undefined;
 }
 /**
  * Events of complete revisions, in order. An empty batch is a progress notification: everything up to

@@ -111,7 +111,14 @@ export class EmbeddedChannel implements Channel {
     const queue = new BatchQueue();
     this.#watches.add(queue);
     try {
-      for await (const batch of watchBatches(this.#service, request, TRUSTED, options.signal, queue))
+      for await (const batch of watchBatches(
+        this.#service,
+        request,
+        TRUSTED,
+        options.signal,
+        queue,
+        this.#timers,
+      ))
         yield { revision: batch.revision, events: batch.events.map(ownedEvent) };
     } finally {
       this.#watches.delete(queue);

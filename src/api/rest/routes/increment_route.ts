@@ -53,7 +53,7 @@ function counterStoreOf({ service, limits }: RouteDependencies, options: CallOpt
   return {
     async getEntry(key) {
       const newest = { level: 'linearizable', minRevision: 0, revision: 0 } as const;
-      const { record } = await service.get({ key: storedKeyOf(key, limits.maxKeyBytes), ...newest }, options);
+      const { record } = await service.get({ key: storedKeyOf(key, limits), ...newest }, options);
       return record && entryOf(record, BYTES);
     },
     async txn(request) {

@@ -74,10 +74,13 @@ const Compare = component(
       is: z.enum(RELATIONS).optional().meta({ deprecated: true, description: 'Use op.' }),
       ...{ value: text, valueEncoding: encoding, exists: flag },
       ...{ version: number, modRevision: number, createRevision: number },
+      unchangedSince: number.describe('Holds if the keys are as they were at this revision.'),
       lease: z.string().transform(comparedLease).optional().describe('Hexadecimal; 0: none.'),
     })
     .transform(decodeBase64Fields)
-    .describe('Names keys, and one of value, exists, version, modRevision, createRevision and lease.'),
+    .describe(
+      'Names keys, and one of value, exists, version, modRevision, createRevision, lease and unchangedSince.',
+    ),
 );
 const TXN = { compare: z.array(Compare).optional(), then: nested, else: nested.optional() };
 

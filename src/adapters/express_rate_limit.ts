@@ -1,0 +1,2 @@
+/** `kvorum/express-rate-limit` */
+export {};

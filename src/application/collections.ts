@@ -1,0 +1,2 @@
+/** `kvorum/collections` */
+export {};

@@ -1,0 +1,2 @@
+/** `kvorum/mirror` */
+export {};

@@ -1,0 +1,2 @@
+/** `kvorum/queue` */
+export {};

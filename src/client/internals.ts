@@ -1,0 +1,47 @@
+/**
+ * Gives the layers above a store (collections, queues, mirrors) its clock, timers and lifetime.
+ *
+ * The key is a registered symbol, because each CommonJS entry point holds its own copy of this file.
+ */
+import { invalidArgument } from '../foundation/errors.ts';
+import type { EntryCodec, StoreLimits } from './requests/operations.ts';
+import type { StoreCore } from './store_core.ts';
+import type { Store, Transaction } from './types/store_types.ts';
+
+export const INTERNALS = Symbol.for('kvorum.internals');
+
+export interface StoreInternals<In, Out, K> {
+  readonly core: StoreCore;
+  readonly form: EntryCodec<In, Out, K>;
+  /** The store's limits, with the view's prefix. */
+  readonly limits: StoreLimits;
+}
+
+/** A store with any codec and form of keys. */
+export type AnyStore = Store<never, unknown, unknown>;
+export type AnyTransaction = Transaction<never, unknown, unknown>;
+
+/** @throws KvError INVALID_ARGUMENT if the argument is not a store */
+export function internalsOf<In, Out, K>(store: Store<In, Out, K>): StoreInternals<In, Out, K> {
+  const internals = Object(store)[INTERNALS];
+  if (internals?.core !== undefined) return internals;
+  const hint = store instanceof Promise ? ', not a promise: add await' : '';
+  throw invalidArgument(`expected a store from open or connect${hint}`);
+}
+
+export interface TransactionInternals {
+  /**
+   * Runs a write of several steps once the earlier ones of this transaction have ended. The transaction fails
+   * if its function returns before. `work` must not wait for the application, which may call this again.
+   */
+  exclusively<T>(work: () => Promise<T>): Promise<T>;
+  /** Makes the transaction fail if its function returns before `write` has settled. */
+  tracked<T>(write: Promise<T>): Promise<T>;
+}
+
+/** @throws KvError INVALID_ARGUMENT if the argument is not a transaction */
+export function transactionInternalsOf(tx: AnyTransaction): TransactionInternals {
+  const internals = Object(tx)[INTERNALS];
+  if (internals?.exclusively !== undefined) return internals;
+  throw invalidArgument("expected the argument of a transaction's function");
+}

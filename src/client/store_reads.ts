@@ -1,0 +1,170 @@
+/** The calls that read keys, which a store and a transaction share. */
+import { invalidArgument } from '../foundation/errors.ts';
+import type { GetRequest, GetResponse, ReadOptions } from '../wire/messages/messages.ts';
+import { continuedRequest, cursorAfter } from './requests/cursors.ts';
+import { storedKeyOf } from './requests/key_range.ts';
+import { withDeferredError } from './requests/known_options.ts';
+import { type EntryCodec, entryOf, keyOnlyEntryOf, type StoreLimits } from './requests/operations.ts';
+import { OPTIONS } from './requests/option_names.ts';
+import { entriesOf, hasFilters, rangeRequest, readArguments, readOptionsOf } from './requests/ranges.ts';
+import { NO_OPTIONS, type ReadSource } from './store_core.ts';
+import { scanEntries } from './store_streams.ts';
+import type {
+  AnyKey,
+  CountOptions,
+  KeyEntry,
+  Page,
+  PageOptions,
+  RangeAnswer,
+  RangeOptions,
+  ReadCallOptions,
+  ScanOptions,
+} from './types/store_types.ts';
+
+/** The arguments of a read: `(options)` or `(prefix, options)`. */
+export type ReadArguments<O> = [first?: O | AnyKey, options?: O];
+
+const DEFAULT_PAGE_ENTRIES = 100;
+const MAX_GETS_IN_FLIGHT = 512;
+
+export class StoreReads<In, Out, K> {
+  protected readonly source: ReadSource;
+  protected readonly form: EntryCodec<In, Out, K>;
+  /** The store's limits, with this view's prefix. */
+  protected readonly limits: StoreLimits;
+
+  constructor(source: ReadSource, form: EntryCodec<In, Out, K>, limits: StoreLimits) {
+    this.source = source;
+    this.form = form;
+    this.limits = limits;
+  }
+
+  async get(key: AnyKey, input: ReadCallOptions = NO_OPTIONS, extra?: unknown): Promise<Out | undefined> {
+    const response = this.#read(key, input, extra);
+    return this.#valueOf(response instanceof Promise ? await response : response);
+  }
+
+  async getEntry(
+    key: AnyKey,
+    input: ReadCallOptions = NO_OPTIONS,
+    extra?: unknown,
+  ): Promise<KeyEntry<Out, K> | undefined> {
+    const response = this.#read(key, input, extra);
+    const { revision, record } = response instanceof Promise ? await response : response;
+    this.source.observeRevision(revision);
+    return record === undefined ? undefined : entryOf(record, this.form);
+  }
+
+  #read(key: AnyKey, input: ReadCallOptions, extra: unknown): GetResponse | Promise<GetResponse> {
+    const { source } = this;
+    const options = source.checked(OPTIONS.get, input, extra);
+    const request = new KeyRequest(
+      storedKeyOf(key, this.limits),
+      readOptionsOf(options, source.seenRevision),
+    );
+    return source.channel.get(request, options);
+  }
+
+  #valueOf({ revision, record }: GetResponse): Out | undefined {
+    this.source.observeRevision(revision);
+    return record === undefined ? undefined : this.form.decode(record.value, record.key);
+  }
+
+  /** Reads the latest state, which deletes expired keys, and rereads the keys that a write has overtaken. */
+  async getMany(
+    keys: readonly AnyKey[],
+    input: ReadCallOptions = NO_OPTIONS,
+    extra?: unknown,
+  ): Promise<(Out | undefined)[]> {
+    const { source } = this;
+    const options = source.checked(OPTIONS.getMany, input, extra);
+    if (!Array.isArray(keys)) throw invalidArgument('getMany takes an array of keys');
+    const stored = Array.from(keys, (key) => storedKeyOf(key, this.limits));
+    const responses: GetResponse[] = [];
+    const readAll = async (indexes: readonly number[], read: ReadOptions): Promise<void> => {
+      const readOne = async (at: number): Promise<void> => {
+        responses[at] = await source.channel.get(new KeyRequest(stored[at]!, read), options);
+      };
+      for (let from = 0; from < indexes.length; from += MAX_GETS_IN_FLIGHT)
+        await Promise.all(indexes.slice(from, from + MAX_GETS_IN_FLIGHT).map(readOne));
+    };
+    const read = readOptionsOf(options, source.seenRevision);
+    const indexes = [...stored.keys()];
+    await readAll(indexes, read);
+    if (read.revision === 0 && read.atTimeMs === undefined) {
+      const revision = responses.reduce((newest, one) => Math.max(newest, one.revision), 0);
+      const level = read.level === 'linearizable' ? 'sequential' : read.level;
+      const overtaken = indexes.filter((at) => responses[at]!.revision < revision);
+      await readAll(overtaken, { level, revision, minRevision: revision });
+    }
+    return responses.map((response) => this.#valueOf(response));
+  }
+
+  /** `Store` derives the type of the values from `keysOnly`. */
+  scan(...args: ReadArguments<ScanOptions>): AsyncIterable<KeyEntry<never, K>>;
+  scan(...args: ReadArguments<ScanOptions>): AsyncIterable<KeyEntry<Out | undefined, K>> {
+    const { source, form, limits } = this;
+    return withDeferredError<KeyEntry<Out | undefined, K>>(() => {
+      const options = readArguments<ScanOptions>(OPTIONS.scan, args, limits.strict);
+      if (options.keysOnly)
+        return scanEntries(source, limits, options, (record) => keyOnlyEntryOf(record, form));
+      return scanEntries(source, limits, options, (record) => entryOf(record, form));
+    });
+  }
+
+  range(...args: ReadArguments<RangeOptions>): Promise<RangeAnswer<never, K>>;
+  async range(...args: ReadArguments<RangeOptions>): Promise<RangeAnswer<Out | undefined, K>> {
+    const { source, limits } = this;
+    source.checkOpen();
+    const options = readArguments<RangeOptions>(OPTIONS.range, args, limits.strict);
+    const request = rangeRequest(options, limits, source.seenRevision);
+    const { revision, records, more, count } = await source.channel.range(request, options);
+    source.observeRevision(revision);
+    return { revision, entries: entriesOf(records, request.keysOnly, this.form), more, count };
+  }
+
+  async page(input: PageOptions = NO_OPTIONS, extra?: unknown): Promise<Page<KeyEntry<Out, K>>> {
+    const { source, limits } = this;
+    const options = source.checked(OPTIONS.page, input, extra);
+    const { limit = DEFAULT_PAGE_ENTRIES, cursor } = options;
+    const whole = rangeRequest({ ...options, limit }, limits, source.seenRevision);
+    const { revision, records, more } = await source.channel.range(continuedRequest(whole, cursor), options);
+    source.observeRevision(revision);
+    const last = more ? records.at(-1) : undefined;
+    const next = last && cursorAfter(whole, last.key);
+    return { entries: records.map((record) => entryOf(record, this.form)), cursor: next };
+  }
+
+  async count(...args: ReadArguments<CountOptions>): Promise<number> {
+    const { source, limits } = this;
+    const options = readArguments<CountOptions>(OPTIONS.count, args, limits.strict);
+    if (!hasFilters(options)) return (await this.range({ ...options, countOnly: true })).count;
+    // A node counts a range without its filters, as etcd does.
+    let count = 0;
+    for await (const one of scanEntries(source, limits, { ...options, keysOnly: true }, () => 1))
+      count += one;
+    return count;
+  }
+}
+
+/**
+ * The request of a get.
+ *
+ * It is a class because V8 may decide, after a burst of calls in flight, to allocate all later objects of a
+ * literal in the old generation. Their garbage then causes several full collections a second.
+ */
+class KeyRequest implements GetRequest {
+  readonly key: Uint8Array;
+  readonly level: ReadOptions['level'];
+  readonly minRevision: number;
+  readonly revision: number;
+  readonly atTimeMs: number | undefined;
+
+  constructor(key: Uint8Array, options: ReadOptions) {
+    this.key = key;
+    this.level = options.level;
+    this.minRevision = options.minRevision;
+    this.revision = options.revision;
+    this.atTimeMs = options.atTimeMs;
+  }
+}

@@ -1,0 +1,285 @@
+/**
+ * One run of a transaction's function: serves its reads from one snapshot and its own writes, notes what it
+ * read, and commits if none of that has changed.
+ *
+ * Invariants:
+ * - The first read is linearizable and fixes the snapshot. Later reads wait for it.
+ * - Every key and range that a result depends on is compared in the commit.
+ */
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
+import type { Compare, PutOp } from '../../kv/model/command.ts';
+import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
+import {
+  needsFullScan,
+  needsNoValues,
+  RangeCollector,
+  scansReverse,
+} from '../../kv/ranges/range_collector.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
+import type {
+  GetRequest,
+  GetResponse,
+  RangeRequest,
+  RangeResponse,
+  ReadOptions,
+  ScanPageRequest,
+  ScanPageResponse,
+} from '../../wire/messages/messages.ts';
+import type { TransactionInternals } from '../internals.ts';
+import type { StoredRange } from '../requests/key_range.ts';
+import type { KnownOptions } from '../requests/known_options.ts';
+import { checkCount } from '../requests/operations.ts';
+import { revisionCompare } from '../requests/txn_form.ts';
+import type { ReadSource, StoreCore } from '../store_core.ts';
+import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../store_streams.ts';
+import type { ChannelOptions } from '../types/channel.ts';
+import { mergedRanges, nameOf, type Write, WriteBuffer } from './write_buffer.ts';
+
+const LATEST: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
+const MAX_RANGE_BYTES = 64 * 1024 * 1024;
+
+export class Attempt implements ReadSource, TransactionInternals {
+  readonly core: StoreCore;
+  readonly channel = this;
+  readonly seenRevision = 0;
+  readonly writes = new WriteBuffer();
+  /** True once a read has found that the snapshot holds an expired key. The attempt must be repeated. */
+  isOutdated = false;
+  readonly #callOptions: (own?: ChannelOptions) => ChannelOptions;
+  #snapshot: ReadOptions | undefined;
+  #firstRead: Promise<unknown> | undefined;
+  readonly #readKeys = new Map<string, Compare>();
+  readonly #readRanges: StoredRange[] = [];
+  #pendingCalls = 0;
+  #lastExclusive: Promise<unknown> | undefined;
+  #hasEnded = false;
+
+  /** @param callOptions Adds the transaction's signal and remaining time to those of a call. */
+  constructor(core: StoreCore, callOptions: (own?: ChannelOptions) => ChannelOptions) {
+    this.core = core;
+    this.#callOptions = callOptions;
+  }
+
+  observeRevision(): void {}
+
+  checkOpen(): void {
+    this.core.checkOpen();
+    if (this.#hasEnded)
+      throw new KvError(
+        'CLOSED',
+        'the transaction has ended: use tx only in its function, and await each read',
+      );
+  }
+
+  checked<O extends object>(known: KnownOptions, options: O, extra: unknown): O {
+    this.checkOpen();
+    return this.core.checked(known, options, extra);
+  }
+
+  /** Counts a read as pending until it settles. */
+  pending<T>(read: Promise<T>): Promise<T> {
+    this.#pendingCalls++;
+    read.then(this.#settle, this.#settle);
+    return read;
+  }
+
+  tracked<T>(write: Promise<T>): Promise<T> {
+    this.#pendingCalls++;
+    // A derived promise, so that a failure that is not awaited is still reported as unhandled.
+    return write.finally(this.#settle);
+  }
+
+  readonly #settle = (): void => {
+    this.#pendingCalls--;
+  };
+
+  exclusively<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.#lastExclusive?.then(work, work) ?? work();
+    this.#lastExclusive = result;
+    return this.tracked(result);
+  }
+
+  /** Buffers all writes or none. */
+  write(writes: readonly Write[]): void {
+    const added = writes.filter(({ key }) => this.writes.find(key) === undefined).length;
+    checkCount(this.writes.size + added, this.core.limits);
+    // The caller may reuse the buffer of a value before the commit.
+    for (const write of writes)
+      this.writes.add(write.type === 'put' ? { ...write, value: Buffer.from(write.value) } : write);
+  }
+
+  get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
+    this.#checkRead(request);
+    const write = this.writes.find(request.key);
+    const answer = (stored?: StoredRecord): GetResponse => ({
+      revision: this.#snapshot?.revision ?? 0,
+      record: this.overlaid(write, stored),
+    });
+    if (!Attempt.needsStored(write)) return answer();
+    const stored = this.stored(request.key, options);
+    return stored instanceof Promise ? stored.then(answer) : answer(stored);
+  }
+
+  /** Whether a key with this write has to be read from the snapshot too. */
+  static needsStored(write: Write | undefined): boolean {
+    return write === undefined || (write.type === 'put' && write.keepTtl === true);
+  }
+
+  /** Reads a key from the snapshot, without this transaction's writes. */
+  stored(key: Uint8Array, options?: ChannelOptions): MaybePromise<StoredRecord | undefined> {
+    const response = this.#atSnapshot((at) =>
+      this.core.channel.get({ key, ...at }, this.#callOptions(options)),
+    );
+    const note = ({ record }: GetResponse): MaybePromise<StoredRecord | undefined> => {
+      this.#readKeys.set(nameOf(key), revisionCompare(key, record?.modRevision ?? 0));
+      return record !== undefined && this.#isDue(record)
+        ? this.#checkExpiry(record).then(() => record)
+        : record;
+    };
+    return response instanceof Promise ? response.then(note) : note(response);
+  }
+
+  /** Returns a key as this transaction sees it. */
+  overlaid(write: Write | undefined, stored: StoredRecord | undefined): StoredRecord | undefined {
+    if (write === undefined) return stored;
+    return write.type === 'put' ? this.#recordOf(write, stored) : undefined;
+  }
+
+  #recordOf({ key, value, ttlMs, keepTtl, lease }: PutOp, stored: StoredRecord | undefined): StoredRecord {
+    const ownExpiry = ttlMs === 0 ? 0 : this.core.ports.clock.wallMs() + ttlMs;
+    const expiresAtMs = keepTtl && stored !== undefined ? stored.expiresAtMs : ownExpiry;
+    const unknown = { modRevision: 0, createRevision: 0, version: 0, subRevision: 0, flags: 0 };
+    return { key: Buffer.from(key), value: Buffer.from(value), ...unknown, lease, expiresAtMs };
+  }
+
+  async scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
+    // The later pages of a scan name the revision of its first.
+    if (request.minRevision === 0) this.#checkRead(request);
+    const { reverse, limit } = request;
+    const rest = { ...request, end: request.end ?? USER_SPACE_END };
+    for (;;) {
+      const page = await this.#atSnapshot((at) =>
+        this.core.channel.scan({ ...rest, ...at }, this.#callOptions(options)),
+      );
+      const due = page.records.find((record) => this.#isDue(record));
+      if (due !== undefined) await this.#checkExpiry(due);
+      const covered = upTo(rest, reverse, page.more ? page.records.at(-1) : undefined);
+      const merged = this.#merged(page.records, covered, reverse);
+      const records = merged.slice(0, limit);
+      const isCut = merged.length > limit;
+      this.#readRanges.push(isCut ? upTo(rest, reverse, records.at(-1)) : covered);
+      if (records.length > 0 || !page.more)
+        return { revision: page.revision, records, more: isCut || page.more };
+      if (reverse) rest.end = covered.start;
+      else rest.start = covered.end;
+    }
+  }
+
+  /** Applies this transaction's writes to the stored records of a range. */
+  #merged(stored: readonly StoredRecord[], range: StoredRange, reverse: boolean): readonly StoredRecord[] {
+    if (this.writes.size === 0) return stored;
+    const byName = new Map(stored.map((record) => [nameOf(record.key), record]));
+    const written = this.writes.putsIn(range).map((put) => this.#recordOf(put, byName.get(nameOf(put.key))));
+    const records = [...stored.filter(({ key }) => this.writes.find(key) === undefined), ...written];
+    return records.sort((a, b) => (reverse ? compareKeys(b.key, a.key) : compareKeys(a.key, b.key)));
+  }
+
+  async range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
+    this.#checkRead(request);
+    const collector = new RangeCollector(request, MAX_RANGE_BYTES);
+    let next: ScanPageRequest = {
+      ...LATEST,
+      start: request.key,
+      end: request.end ?? keyAfter(request.key),
+      reverse: scansReverse(request),
+      keysOnly: needsNoValues(request),
+      limit: needsFullScan(request) ? PAGE_RECORDS : Math.min(PAGE_RECORDS, request.limit + 1),
+      maxBytes: PAGE_BYTES,
+    };
+    for (;;) {
+      const page = await this.scan(next, options);
+      for (const record of page.records) collector.add(record);
+      if (collector.overflows)
+        throw new KvError(
+          'REQUEST_TOO_LARGE',
+          `the range exceeds ${MAX_RANGE_BYTES} bytes: set a limit, or scan`,
+        );
+      const last = page.more && !collector.done ? page.records.at(-1) : undefined;
+      if (last === undefined) return { revision: page.revision, ...collector.finish() };
+      next = nextPageRequest(next, page, last.key);
+    }
+  }
+
+  #checkRead({ level, revision, atTimeMs }: ReadOptions): void {
+    this.checkOpen();
+    if (level !== 'linearizable' || revision !== 0 || atTimeMs !== undefined)
+      throw invalidArgument('a transaction reads its own snapshot: remove level, revision and atTimeMs');
+  }
+
+  #atSnapshot<R extends { readonly revision: number }>(
+    read: (at: ReadOptions) => MaybePromise<R>,
+  ): MaybePromise<R> {
+    if (this.#snapshot !== undefined) return read(this.#snapshot);
+    const again = (): MaybePromise<R> => this.#atSnapshot(read);
+    if (this.#firstRead !== undefined) return this.#firstRead.then(again, again);
+    const fix = (response: R): R => {
+      const { revision } = response;
+      this.core.observeRevision(revision);
+      this.#snapshot = { level: 'sequential', revision, minRevision: revision };
+      return response;
+    };
+    const response = read(LATEST);
+    if (!(response instanceof Promise)) return fix(response);
+    const first = response.then(fix, (error) => {
+      this.#firstRead = undefined;
+      throw error;
+    });
+    this.#firstRead = first;
+    return first;
+  }
+
+  #isDue({ expiresAtMs }: StoredRecord): boolean {
+    return expiresAtMs !== 0 && expiresAtMs <= this.core.ports.clock.wallMs();
+  }
+
+  /** A snapshot shows an expired key until it is deleted, which a linearizable read does at once. */
+  async #checkExpiry({ key }: StoredRecord): Promise<void> {
+    const { record } = await this.core.channel.get({ key, ...LATEST }, this.#callOptions());
+    if (record === undefined) this.isOutdated = true;
+  }
+
+  end(): void {
+    this.#hasEnded = true;
+  }
+
+  /** Returns false after a conflict. REQUIRES: `end` was called. */
+  async commit(): Promise<boolean> {
+    const { core } = this;
+    if (this.#pendingCalls > 0)
+      throw invalidArgument(
+        "the transaction's function returned while calls were pending: await each of them",
+      );
+    if (this.isOutdated) return false;
+    if (this.writes.size === 0) return true;
+    core.checkOpen();
+    const compares = [...this.#readKeys.values()];
+    for (const { start, end } of mergedRanges(this.#readRanges)) {
+      if (compareKeys(start, end) < 0)
+        compares.push({ ...revisionCompare(start, this.#snapshot!.revision), end, target: 'unchangedSince' });
+    }
+    const success = this.writes.operations();
+    checkCount(Math.max(compares.length, success.length), core.limits);
+    const written = core.write(
+      { type: 'txn', id: NO_WRITE_ID, compares, success, failure: [] },
+      this.#callOptions(),
+    );
+    return core.accept('txn', written instanceof Promise ? await written : written).succeeded;
+  }
+}
+
+/** Returns the part of a range that a scan has covered when it reaches `last`, or all of it. */
+function upTo({ start, end }: StoredRange, reverse: boolean, last: StoredRecord | undefined): StoredRange {
+  if (last === undefined) return { start, end };
+  return reverse ? { start: new Uint8Array(last.key), end } : { start, end: keyAfter(last.key) };
+}

@@ -1,0 +1,267 @@
+/**
+ * `store.transaction`: runs a function until an attempt commits, and gives it the `Transaction` API.
+ *
+ * Invariant: the function runs again only after an attempt that is known to have written nothing.
+ */
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
+import type { PutOp } from '../../kv/model/command.ts';
+import { addToCounter, counterBytes } from '../../kv/model/counters.ts';
+import { INTERNALS, internalsOf, type StoreInternals, type TransactionInternals } from '../internals.ts';
+import { pause } from '../recipes/retry_backoff.ts';
+import { cancelled } from '../requests/call_options.ts';
+import { hasSelection, selectedRange, storedKeyOf } from '../requests/key_range.ts';
+import {
+  batchOperations,
+  checkCount,
+  checkTtl,
+  incrementOperation,
+  putOperation,
+  touchOperation,
+  valueBytes,
+} from '../requests/operations.ts';
+import { BUFFERED_OPTIONS } from '../requests/option_names.ts';
+import { NO_OPTIONS } from '../store_core.ts';
+import { type ReadArguments, StoreReads } from '../store_reads.ts';
+import { streamSignal } from '../store_streams.ts';
+import type { ChannelOptions } from '../types/channel.ts';
+import type {
+  AnyKey,
+  BatchOperation,
+  IncrementFields,
+  KeyEntry,
+  KeySelection,
+  PutOptions,
+  RangeAnswer,
+  RangeOptions,
+  ReadCallOptions,
+  Store,
+  Transaction,
+  TransactionOptions,
+  UpdateOptions,
+} from '../types/store_types.ts';
+import { Attempt } from './attempt.ts';
+import { deletion } from './write_buffer.ts';
+
+const DEFAULT_ATTEMPTS = 64;
+const MAX_PAUSE_MS = 500;
+/** A compaction may overtake a short transaction by chance, but overtakes a slow one every time. */
+const MAX_COMPACTED_ATTEMPTS = 3;
+
+/** @throws KvError CONFLICT, COMPACTED, TIMEOUT, CANCELLED, any error of a write, or what `work` throws */
+export async function runTransaction<In, Out, K, T>(
+  view: StoreInternals<In, Out, K>,
+  work: (tx: Transaction<In, Out, K>) => T | Promise<T>,
+  { signal, timeoutMs, maxAttempts = DEFAULT_ATTEMPTS }: TransactionOptions,
+): Promise<T> {
+  if (typeof work !== 'function')
+    throw invalidArgument('transaction takes a function; for an object with compare and then, use txn');
+  const { core } = view;
+  const { clock, random } = core.ports;
+  const deadlineMs = typeof timeoutMs === 'number' ? clock.monotonicMs() + timeoutMs : undefined;
+  const callOptions = (own: ChannelOptions = NO_OPTIONS): ChannelOptions => {
+    if (signal?.aborted) throw cancelled(false);
+    if (deadlineMs === undefined) return signal === undefined ? own : { signal, ...own };
+    const leftMs = Math.ceil(deadlineMs - clock.monotonicMs());
+    if (leftMs <= 0) throw new KvError('TIMEOUT', `the transaction did not commit within ${timeoutMs} ms`);
+    return { signal, ...own, timeoutMs: Math.min(leftMs, own.timeoutMs ?? leftMs) };
+  };
+  for (let attempts = 1, compacted = 0; ; attempts++) {
+    core.checkOpen();
+    callOptions();
+    const attempt = new Attempt(core, callOptions);
+    try {
+      const result = await work(new BufferedTransaction(attempt, view));
+      attempt.end();
+      if (await attempt.commit()) return result;
+    } catch (error) {
+      attempt.end();
+      if (error instanceof KvError && error.code === 'COMPACTED' && !error.maybeApplied) {
+        if (++compacted >= Math.min(MAX_COMPACTED_ATTEMPTS, maxAttempts)) throw tooOld(error);
+      } else if (!attempt.isOutdated) throw error;
+    }
+    if (attempts >= maxAttempts) {
+      const message = `the transaction conflicted with other writes in each of ${attempts} attempts`;
+      throw new KvError('CONFLICT', message, { details: { attempts } });
+    }
+    await pause(
+      core.ports,
+      Math.min(MAX_PAUSE_MS, 2 ** attempts) * random.next(),
+      streamSignal(core, signal),
+    );
+  }
+}
+
+function tooOld(cause: KvError): KvError {
+  const message = `the transaction is too old: ${cause.message}; shorten it, or keep more history`;
+  return new KvError('COMPACTED', message, { cause, details: cause.details });
+}
+
+class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements Transaction<In, Out, K> {
+  readonly #attempt: Attempt;
+
+  constructor(attempt: Attempt, { form, limits }: StoreInternals<In, Out, K>) {
+    super(attempt, form, limits);
+    this.#attempt = attempt;
+  }
+
+  get [INTERNALS](): TransactionInternals {
+    return this.#attempt;
+  }
+
+  join<I, O, J>(store: Store<I, O, J>): Transaction<I, O, J> {
+    this.#attempt.checkOpen();
+    const view = internalsOf(store);
+    if (view.core !== this.#attempt.core)
+      throw invalidArgument('a transaction cannot join a view of another store');
+    return new BufferedTransaction(this.#attempt, view);
+  }
+
+  override get(key: AnyKey, options?: ReadCallOptions, extra?: unknown): Promise<Out | undefined> {
+    return this.#attempt.pending(super.get(key, options, extra));
+  }
+
+  override getEntry(
+    key: AnyKey,
+    options?: ReadCallOptions,
+    extra?: unknown,
+  ): Promise<KeyEntry<Out, K> | undefined> {
+    return this.#attempt.pending(super.getEntry(key, options, extra));
+  }
+
+  override getMany(
+    keys: readonly AnyKey[],
+    options?: ReadCallOptions,
+    extra?: unknown,
+  ): Promise<(Out | undefined)[]> {
+    return this.#attempt.pending(super.getMany(keys, options, extra));
+  }
+
+  override range(...args: ReadArguments<RangeOptions>): Promise<RangeAnswer<never, K>> {
+    return this.#attempt.pending(super.range(...args));
+  }
+
+  put(key: AnyKey, value: In, input: PutOptions = NO_OPTIONS, extra?: unknown): void {
+    const options = this.#attempt.checked(BUFFERED_OPTIONS.put, input, extra);
+    this.#attempt.write([putOperation({ key, value, ...options }, this.form, this.limits)]);
+  }
+
+  delete(key: AnyKey, input = NO_OPTIONS, extra?: unknown): void {
+    this.#attempt.checked(BUFFERED_OPTIONS.delete, input, extra);
+    this.#attempt.write([deletion(storedKeyOf(key, this.limits))]);
+  }
+
+  deleteRange(input: KeySelection, extra?: unknown): void {
+    const selection = this.#attempt.checked(BUFFERED_OPTIONS.deleteRange, input, extra);
+    const range = hasSelection(selection) ? selectedRange(selection, this.limits) : undefined;
+    if (range === undefined)
+      throw invalidArgument("deleteRange needs a range that is not empty; { prefix: '' } is all keys");
+    checkCount(this.#attempt.writes.size + 1, this.limits);
+    this.#attempt.writes.deleteRange(range);
+  }
+
+  batch(operations: readonly BatchOperation<In>[], input = NO_OPTIONS, extra?: unknown): void {
+    this.#attempt.checked(BUFFERED_OPTIONS.batch, input, extra);
+    this.#attempt.write(batchOperations(operations, this.form, this.limits));
+  }
+
+  touch(key: AnyKey, input: { readonly ttlMs: number }, extra?: unknown): Promise<boolean> {
+    return this.#modify(key, (stored) => {
+      const options = this.#attempt.checked(BUFFERED_OPTIONS.touch, input, extra);
+      const { ttlMs } = touchOperation(key, options.ttlMs, this.limits);
+      return (record) => {
+        if (record !== undefined) this.#attempt.write([rewrite(stored, record, record.value, ttlMs, false)]);
+        return record !== undefined;
+      };
+    });
+  }
+
+  increment(key: AnyKey, input: IncrementFields = {}, extra?: unknown): Promise<number> {
+    return this.#modify(key, (stored) => {
+      const options = this.#attempt.checked(BUFFERED_OPTIONS.increment, input, extra);
+      const operation = incrementOperation(key, options, this.limits);
+      return (record) => {
+        const sum = addToCounter(record?.value, operation);
+        if (typeof sum !== 'number') throw new KvError(sum.code, sum.message);
+        this.#attempt.write([rewrite(stored, record, counterBytes(sum), operation.ttlMs, operation.keepTtl)]);
+        return sum;
+      };
+    });
+  }
+
+  update<V extends In | undefined>(
+    key: AnyKey,
+    change: (value: Out | undefined) => V | Promise<V>,
+    input: Pick<UpdateOptions, 'ttlMs'> = {},
+    extra?: unknown,
+  ): Promise<V> {
+    const attempt = this.#attempt;
+    return this.#modify(key, (stored) => {
+      const options = attempt.checked(BUFFERED_OPTIONS.update, input, extra);
+      const ttlMs = checkTtl(options.ttlMs);
+      if (typeof change !== 'function')
+        throw invalidArgument('update takes a function from the old value to the new');
+      return async (record) => {
+        const before = attempt.writes.find(stored);
+        const changing = change(record && this.form.decode(record.value, stored));
+        const value = changing instanceof Promise ? await changing : changing;
+        attempt.checkOpen();
+        const after = attempt.writes.find(stored);
+        if (after !== before && (after?.type === 'put' || after?.type !== before?.type))
+          throw invalidArgument(
+            'the transaction wrote a key while update was changing it: await the update first',
+          );
+        if (value !== undefined) {
+          const bytes = valueBytes<In>(value, this.form, this.limits);
+          attempt.write([rewrite(stored, record, bytes, ttlMs, options.ttlMs === undefined)]);
+        } else if (record !== undefined) attempt.write([deletion(stored)]);
+        return value;
+      };
+    });
+  }
+
+  /**
+   * Reads a key, and passes it to a write with no turn in between, so that concurrent calls see each other.
+   * @param prepare Validates the arguments, and returns the write.
+   */
+  #modify<T>(
+    key: AnyKey,
+    prepare: (stored: Uint8Array) => (record: StoredRecord | undefined) => T | Promise<T>,
+  ): Promise<T> {
+    const attempt = this.#attempt;
+    const run = async (): Promise<T> => {
+      const stored = storedKeyOf(key, this.limits);
+      const write = prepare(stored);
+      const record = Attempt.needsStored(attempt.writes.find(stored))
+        ? await attempt.stored(stored)
+        : undefined;
+      attempt.checkOpen();
+      return write(attempt.overlaid(attempt.writes.find(stored), record));
+    };
+    return attempt.tracked(run());
+  }
+}
+
+/** Returns a put that keeps the lease of the old record, and with `keepTtl` its expiry. */
+function rewrite(
+  key: Uint8Array,
+  old: StoredRecord | undefined,
+  value: Uint8Array,
+  ttlMs: number,
+  keepTtl: boolean,
+): PutOp {
+  const lease = old?.lease ?? 0n;
+  const put = {
+    type: 'put',
+    key,
+    value,
+    ttlMs,
+    lease,
+    prevKv: false,
+    ignoreValue: false,
+    ignoreLease: false,
+  } as const;
+  if (!keepTtl || old === undefined) return put;
+  // `keepTtl` needs a finished upgrade, so it is sent only where it matters.
+  return old.expiresAtMs === 0 ? { ...put, ttlMs: 0 } : { ...put, keepTtl };
+}

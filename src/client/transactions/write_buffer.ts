@@ -1,0 +1,95 @@
+/**
+ * The writes of a transaction's function, until they are committed.
+ *
+ * Invariants:
+ * - A key has at most one write, which is newer than every deleted range that contains it.
+ * - No two of the resulting operations overlap, because a node rejects such a transaction.
+ */
+import { compareKeys, keyAfter } from '../../foundation/record.ts';
+import type { DeleteOp, PutOp } from '../../kv/model/command.ts';
+import { rangeContains } from '../../kv/model/keyspace.ts';
+import type { StoredRange } from '../requests/key_range.ts';
+
+export type Write = PutOp | DeleteOp;
+
+/** Returns a key as a string for maps. */
+export const nameOf = (key: Uint8Array): string => Buffer.prototype.latin1Slice.call(key, 0, key.length);
+export const deletion = (key: Uint8Array, end?: Uint8Array): DeleteOp => ({
+  type: 'delete',
+  key,
+  end,
+  prevKv: false,
+});
+
+/** Sorts ranges, and merges those that touch. */
+export function mergedRanges(ranges: readonly StoredRange[]): StoredRange[] {
+  const merged: StoredRange[] = [];
+  for (const range of ranges.toSorted((a, b) => compareKeys(a.start, b.start))) {
+    const last = merged.at(-1);
+    if (last === undefined || compareKeys(last.end, range.start) < 0) merged.push(range);
+    else if (compareKeys(last.end, range.end) < 0) merged[merged.length - 1] = { ...last, end: range.end };
+  }
+  return merged;
+}
+
+export class WriteBuffer {
+  readonly #writes = new Map<string, Write>();
+  readonly #deletedRanges: StoredRange[] = [];
+  /** Puts whose keys will end in the commit's revision. Reads cannot see them. */
+  readonly #appended: PutOp[] = [];
+
+  get size(): number {
+    return this.#writes.size + this.#deletedRanges.length + this.#appended.length;
+  }
+
+  /** Returns the key's write, or undefined if the transaction has not changed the key. */
+  find(key: Uint8Array): Write | undefined {
+    if (this.size === 0) return undefined;
+    const write = this.#writes.get(nameOf(key));
+    if (write !== undefined) return write;
+    return this.#deletedRanges.some(({ start, end }) => rangeContains(start, end, key))
+      ? deletion(key)
+      : undefined;
+  }
+
+  add(write: Write): void {
+    if (write.type === 'put' && write.appendRevision) this.#appended.push(write);
+    else this.#writes.set(nameOf(write.key), write.type === 'put' ? this.#withKeptExpiry(write) : write);
+  }
+
+  /** `keepTtl` refers to the key as this transaction has left it. */
+  #withKeptExpiry(put: PutOp): PutOp {
+    const earlier = put.keepTtl && this.find(put.key);
+    if (earlier === undefined) return put;
+    const { keepTtl: _, ...plain } = put;
+    if (earlier.type === 'delete') return plain;
+    return { ...(earlier.keepTtl ? put : plain), ttlMs: earlier.ttlMs };
+  }
+
+  deleteRange(range: StoredRange): void {
+    for (const [name, { key }] of this.#writes)
+      if (rangeContains(range.start, range.end, key)) this.#writes.delete(name);
+    this.#deletedRanges.push(range);
+  }
+
+  /** Returns the puts within a range, in key order. */
+  putsIn({ start, end }: StoredRange): PutOp[] {
+    const puts: PutOp[] = [];
+    for (const write of this.#writes.values())
+      if (write.type === 'put' && rangeContains(start, end, write.key)) puts.push(write);
+    return puts.sort((a, b) => compareKeys(a.key, b.key));
+  }
+
+  operations(): Write[] {
+    const operations = [...this.#writes.values(), ...this.#appended];
+    for (const range of mergedRanges(this.#deletedRanges)) {
+      let { start } = range;
+      for (const { key } of this.putsIn(range)) {
+        if (compareKeys(start, key) < 0) operations.push(deletion(start, key));
+        start = keyAfter(key);
+      }
+      if (compareKeys(start, range.end) < 0) operations.push(deletion(start, range.end));
+    }
+    return operations;
+  }
+}
